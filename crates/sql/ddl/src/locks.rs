@@ -45,11 +45,9 @@ impl Ddl<'_> {
         {
             let new = self.catalog.object(old.oid());
             if new.is_some_and(|new| self.only_follows_roles(statement, old, new)) {
-                // Not every change that commits later can follow the role's new name, and a writer
-                // that acts as the role would lose its rights in mid-transaction.
+                // Not every change that commits later can follow the role's new name.
                 if matches!(statement, ast::Ddl::Role(_)) {
-                    let mode = old.as_table().map_or(ShareUpdateExclusive, |_| ShareRowExclusive);
-                    need((old.oid(), mode));
+                    need((old.oid(), ShareUpdateExclusive));
                 }
                 continue;
             }

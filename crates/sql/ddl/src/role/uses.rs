@@ -128,8 +128,10 @@ impl Ddl<'_> {
 
     /// Lets everything that names a role follow its new name.
     pub(super) async fn rename_uses(&mut self, old: &str, new: &str, roles: &Roles) -> SqlResult<()> {
-        self.catalog.surveys.insert(Survey::Role(old.to_owned()));
+        self.catalog.surveys.insert(Survey::RenamedRole(old.to_owned()));
         self.touch().await?;
+        // A merge of the catalog would miss a new use in the record of this database.
+        self.database(&self.catalog.database.name).await?;
         if Feature::OnlineChanges.is_enabled(&*self.run.txn)
             && !self.context.is_template
             && !roles.was_removed(old, 0)

@@ -55,15 +55,17 @@ pub enum Survey {
     Schema(Oid),
     /// Those that name a role: DROP OWNED and REASSIGN OWNED.
     Owned(String),
-    /// The same for a role that is dropped or renamed, so that none may be missed.
+    /// The same for a role that is dropped, so that none may be missed.
     Role(String),
+    /// The same for the old name of a role.
+    RenamedRole(String),
 }
 
 impl Survey {
     fn includes(&self, object: &Object) -> bool {
         match self {
             Self::Schema(schema) => object.schema() == *schema && object.as_schema().is_none(),
-            Self::Owned(role) | Self::Role(role) => object.names(role),
+            Self::Owned(role) | Self::Role(role) | Self::RenamedRole(role) => object.names(role),
         }
     }
 }
@@ -208,7 +210,8 @@ impl<'a> Side<'a> {
     /// Whether the other side has added an object to a group of which this one has changed all.
     /// `combines`: as in PostgreSQL, `ON ALL` and `OWNED` mean only what their statement has seen.
     fn has_missed(&self, other: &Side<'_>, combines: bool) -> bool {
-        let counts = |survey: &&Survey| !combines || matches!(survey, Survey::Role(_));
+        let counts =
+            |survey: &&Survey| !combines || matches!(survey, Survey::Role(_) | Survey::RenamedRole(_));
         self.catalog.surveys.iter().filter(counts).any(|survey| {
             let mut stored = other.stored();
             stored.any(|(old, new)| survey.includes(new) && old.is_none_or(|old| !survey.includes(old)))

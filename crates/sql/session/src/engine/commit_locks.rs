@@ -20,7 +20,7 @@ use meridian_sql_executor::{
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::backends::WaitEvent;
-use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
@@ -72,6 +72,8 @@ impl TransactionState {
                 locks.insert(lock_on(row.key, LockMode::ForUpdate));
             }
         }
+        let outlasted = Box::pin(self.outlast_writers_of_roles(&self.before, context)).await;
+        outlasted.map_err(|error| self.failed_wait(error, context))?;
         self.queue_for(locks, context).await
     }
 
@@ -250,6 +252,7 @@ impl TransactionState {
         let waiting = Waiting::of(&env.context);
         Box::pin(self.workspace.await_folds(&locks, waiting.timeout_ms)).await?;
         self.wait_for_users(earlier_users, waiting).await?;
+        self.outlast_writers_of_roles(&env.catalog, &env.context).await?;
         let grant = self
             .take_with_objects(engine, &change, locks, watched, waiting, is_concurrent)
             .await?;
@@ -379,10 +382,15 @@ impl TransactionState {
         if self.changes_schema() {
             Box::pin(self.workspace.await_folds(&locks, waiting.timeout_ms)).await?;
         }
-        match self.scope.held.take(locks, Vec::new(), waiting).await {
-            Ok(_) => Ok(()),
-            Err(error) if self.has_requested_locks() => Err(error),
-            Err(error) => Err(deadlock_as_conflict(error, context)),
+        let taken = self.scope.held.take(locks, Vec::new(), waiting).await;
+        taken.map(drop).map_err(|error| self.failed_wait(error, context))
+    }
+
+    /// The error of a commit's wait. Only a client that has asked for locks expects a deadlock.
+    fn failed_wait(&self, error: SqlError, context: &Context) -> SqlError {
+        match self.has_requested_locks() {
+            true => error,
+            false => deadlock_as_conflict(error, context),
         }
     }
 }

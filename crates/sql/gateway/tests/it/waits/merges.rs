@@ -234,6 +234,27 @@ async fn roles_pass_other_memberships_and_settings() {
     .await;
 }
 
+/// PostgreSQL renews its cache of roles only with a new lock, such as that for `TABLE child`.
+#[tokio::test]
+async fn a_transaction_that_has_changed_roles_sees_those_of_others() {
+    let script = format!(
+        "
+        a: CREATE ROLE n0
+        a: {BEGIN}; RELEASE s; CREATE ROLE n1
+        b: CREATE ROLE n2; DROP ROLE n0
+        a: GRANT n2 TO n1; GRANT SELECT ON t TO n2
+        b: ALTER ROLE n2 CREATEDB
+        a: TABLE child; ALTER ROLE n2 LOGIN; COMMIT
+        b: SELECT rolcreatedb, rolcanlogin FROM pg_roles WHERE rolname IN ('n0', 'n2') => t|t
+        b: SELECT has_table_privilege('n1', 't', 'SELECT') => t
+        a: BEGIN; CREATE ROLE n3; SAVEPOINT s
+        b: CREATE ROLE n4
+        a: SELECT 1; ROLLBACK TO s; COMMIT => 1
+        b: SELECT to_regrole('n3') <> to_regrole('n4') => t"
+    );
+    read_committed(&script).await;
+}
+
 #[tokio::test]
 async fn a_commit_with_a_token_merges_roles() {
     let mut sessions = Sessions::by_default().await;
@@ -284,6 +305,33 @@ async fn a_change_of_roles_passes_no_grant_to_the_next_holder_of_a_name() {
 }
 
 #[tokio::test]
+async fn newer_roles_pass_no_grant_to_the_next_holder_of_a_name() {
+    beside_optimistic(
+        "
+        a: BEGIN; CREATE ROLE other; GRANT ALL ON t TO r
+        b: DROP ROLE r; CREATE ROLE r
+        a: SELECT 1 => 1
+        a: COMMIT => error 40001
+        b: SELECT has_table_privilege('r', 't', 'SELECT') => f",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_rename_leaves_no_privilege_for_its_database_to_the_old_name() {
+    beside_optimistic(
+        "
+        a: BEGIN; ALTER ROLE r RENAME TO former
+        b: GRANT CREATE ON DATABASE meridian TO r
+        a: COMMIT
+        a: CREATE ROLE r
+        a: SELECT has_database_privilege('r', 'meridian', 'CREATE') => f
+        a: SELECT has_database_privilege('former', 'meridian', 'CREATE') => t",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_migration_with_one_snapshot_repeats_its_first_queries() {
     let cases = ["REPEATABLE READ", "SERIALIZABLE"].map(|level| {
         format!(
@@ -320,6 +368,51 @@ async fn a_rename_waits_for_a_writer_that_acts_as_the_role() {
         b resumes"
     );
     Sessions::read_committed().await.run(&script).await;
+}
+
+#[tokio::test]
+async fn a_rename_holds_up_no_new_writer() {
+    let script = format!(
+        "
+        a: CREATE ROLE team; CREATE ROLE mate IN ROLE team; GRANT ALL ON t TO team
+        a: BEGIN; INSERT INTO t VALUES (5)
+        b: BEGIN; ALTER ROLE team RENAME TO crew => waits
+        c: {BEGIN}; SET LOCAL lock_timeout = 1; SET LOCAL ROLE mate; INSERT INTO t VALUES (6)
+        a: COMMIT
+        b resumes
+        b: COMMIT
+        c: INSERT INTO t VALUES (7); COMMIT
+        c: BEGIN; INSERT INTO t VALUES (8)
+        b: SET meridian.read_committed = off
+        b: ALTER ROLE crew RENAME TO team => waits
+        a: BEGIN; SET LOCAL lock_timeout = 1; INSERT INTO t VALUES (9)
+        c: COMMIT
+        b resumes
+        a: COMMIT"
+    );
+    Sessions::read_committed().await.run(&script).await;
+}
+
+#[tokio::test]
+async fn a_change_of_attributes_and_a_new_holder_of_the_type_wait_for_each_other() {
+    let script = format!(
+        "
+        a: CREATE TYPE pair AS (a int)
+        a: BEGIN; ALTER TYPE pair ADD ATTRIBUTE b int
+        b: {BEGIN}; CREATE TABLE x (v pair) => waits
+        a: COMMIT
+        b resumes
+        b: INSERT INTO x VALUES ('(1,2)'); COMMIT"
+    );
+    // PostgreSQL does not wait here, because it rewrites no values.
+    let reverse = "
+        b: BEGIN; CREATE TABLE y (v pair[]); INSERT INTO y VALUES (ARRAY[(1, 2)::pair])
+        a: ALTER TYPE pair DROP ATTRIBUTE a => waits
+        b: COMMIT
+        a resumes
+        a: SELECT v, (TABLE x) FROM y => {(2)}|(2)";
+    let is_postgres = std::env::var("POSTGRES").is_ok();
+    read_committed(&(script + if is_postgres { "" } else { reverse })).await;
 }
 
 #[tokio::test]

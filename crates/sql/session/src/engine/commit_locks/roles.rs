@@ -3,18 +3,21 @@
 
 use std::collections::BTreeSet;
 
-use meridian_sql_executor::{SchemaLock, lock_on};
+use meridian_sql_executor::{SchemaLock, Waiting, lock_on, table_lock};
 use meridian_sql_ir::catalog::owned::Owned;
-use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::catalog::{Catalog, Survey, keys};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
+use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Record;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
 use crate::engine::shared_records::{count_uses, is_shared_record};
+use crate::engine::transaction::TransactionState;
 
 /// The commit finds the new uses of a role in further databases.
 const MAX_WATCHED: usize = 200;
@@ -137,5 +140,35 @@ impl<'a> RoleLocks<'a> {
             }
             None => Ok(false),
         }
+    }
+}
+
+impl TransactionState {
+    /// Waits for the present writers of the tables that name a role which it has renamed since the
+    /// catalog `earlier`. One that acts as the role would lose its rights in mid-transaction.
+    /// New writers pass. It comes before the rename's locks, which a writer may go on to need.
+    pub(super) async fn outlast_writers_of_roles(
+        &self,
+        earlier: &Catalog,
+        context: &Context,
+    ) -> SqlResult<()> {
+        let mut locks = BTreeSet::new();
+        for survey in self.catalog.surveys.difference(&earlier.surveys) {
+            if let Survey::RenamedRole(role) = survey {
+                let tables = self
+                    .before
+                    .objects_naming(role)
+                    .filter_map(|found| found.as_table());
+                locks.extend(tables.map(|table| table_lock(table.storage, LockMode::Share)));
+            }
+        }
+        // Below that cluster version, the rename's own locks exclude the writers.
+        if locks.is_empty() || !Feature::OnlineChanges.is_enabled(&*self.txn) {
+            return Ok(());
+        }
+        let _shown = context.backend.show_wait(WaitEvent::Relation);
+        let held = &self.scope.held;
+        held.wait_for_holders(Vec::from_iter(locks), Waiting::of(context))
+            .await
     }
 }

@@ -66,9 +66,17 @@ impl EngineSession {
             .catalog
             .object(table.oid)
             .map_or(Ok(()), |object| require_owner(&self.context, object))?;
-        match frame.run.locking.locks_writes {
-            true => keep_locked(&frame, table.oid, LockMode::AccessExclusive).await?,
-            false => wait_until_free(&frame, table.oid, LockMode::AccessExclusive).await?,
+        let mode = LockMode::AccessExclusive;
+        match self.open.as_ref().filter(|open| open.locks_writes()) {
+            Some(open) => {
+                let shared = Vec::from_iter(lock_target(&open.before, table.oid));
+                let waiting = Waiting::of(&self.context);
+                frame
+                    .run
+                    .lock_tables(&shared, mode, false, waiting, &frame.env)
+                    .await?;
+            }
+            None => wait_until_free(&frame, table.oid, mode).await?,
         }
         match index {
             Some(_) if self.modes.begin.read_only => return Err(SqlError::read_only(TAG)),
@@ -95,14 +103,6 @@ pub(super) fn checkpoint(context: &Context) -> SqlResult<&'static str> {
         return Ok("CHECKPOINT");
     }
     Err(refusal(context, "must be superuser to do CHECKPOINT".to_owned()))
-}
-
-/// Locks a table until the end of a READ COMMITTED block.
-async fn keep_locked(frame: &Frame, table: Oid, mode: LockMode) -> SqlResult<()> {
-    let Frame { run, env, .. } = frame;
-    let shared = Vec::from_iter(lock_target(&env.catalog, table));
-    run.lock_tables(&shared, mode, false, Waiting::of(&env.context), env)
-        .await
 }
 
 /// Finds the tables of VACUUM or ANALYZE, and samples them if asked to. Returns the warnings.
@@ -138,11 +138,7 @@ async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError
         .iter()
         .filter_map(|(oid, _)| Some(catalog.table(*oid)?.oid))
         .collect();
-    let keeps_locks = frame.run.locking.locks_writes && !enabled.contains("skip_locked");
-    let busy = match keeps_locks {
-        true => BTreeSet::new(),
-        false => busy_tables(frame, &oids, mode).await?,
-    };
+    let busy = busy_tables(frame, &oids, mode).await?;
     for (oid, columns) in targets {
         let table = catalog.table(oid);
         if let Some(table) =
@@ -155,9 +151,7 @@ async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError
                 }
                 continue;
             }
-            if keeps_locks {
-                keep_locked(frame, oid, mode).await?;
-            } else if busy.contains(&oid) {
+            if busy.contains(&oid) {
                 wait_until_free(frame, oid, mode).await?;
             }
             let statistics = &frame.statistics;

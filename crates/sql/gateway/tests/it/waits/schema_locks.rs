@@ -643,17 +643,6 @@ async fn default_privileges_never_pass_to_a_new_role_of_the_same_name() {
 }
 
 #[tokio::test]
-async fn analyze_keeps_its_lock_in_a_block() {
-    let script = "
-        a: BEGIN; ANALYZE t
-        b: UPDATE t SET n = n + 1
-        b: ANALYZE t => waits
-        a: COMMIT
-        b resumes";
-    read_committed(script).await;
-}
-
-#[tokio::test]
 async fn cluster_keeps_its_lock_in_a_block() {
     let script = "
         a: BEGIN; CLUSTER t USING t_pkey

@@ -260,8 +260,8 @@ impl ExecutionContext {
         self.txn.check_at_commit(holder).await
     }
 
-    /// Awaits the releases of a lock on this node. Returns the timestamp up to which the snapshot has
-    /// the work of its holders, unless it is known to be outdated.
+    /// Awaits the releases of a lock on this node. Returns the timestamp up to which the snapshot
+    /// has the work of its holders, unless it is known to be outdated.
     async fn seen_through(&self, named: SessionLock) -> Option<u64> {
         let handover = self.session.locks.releases.finish(named, self.since()).await;
         self.locking.snapshot?;
@@ -307,7 +307,7 @@ impl ExecutionContext {
     }
 
     async fn lock_for_transaction(&self, named: SessionLock, waits: bool, env: &Env) -> SqlResult<bool> {
-        // Under READ COMMITTED no deletion is harmless: the commit may check from an earlier snapshot.
+        // Under READ COMMITTED no deletion is harmless: the commit may check an earlier snapshot.
         let snapshot = if self.locking.is_read_committed {
             NO_SNAPSHOT
         } else {

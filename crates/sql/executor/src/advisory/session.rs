@@ -388,8 +388,8 @@ impl SessionLocks {
         Ok(Some(has_expired))
     }
 
-    /// Deletes the expired records that exclude a lock, so that their holders leave a trace. Returns
-    /// the timestamp of that, or 0 if there are none. `None`: the lock is not free.
+    /// Deletes the expired records that exclude a lock, so that their holders leave a trace.
+    /// Returns the timestamp of that, or 0 if there are none. `None`: the lock is not free.
     pub(super) async fn clear_expired(&self, named: SessionLock, now: i64) -> SqlResult<Option<u64>> {
         let mut attempts = Attempts::unlimited();
         loop {

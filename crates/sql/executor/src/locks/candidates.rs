@@ -164,7 +164,7 @@ impl ExecutionContext {
         env: Arc<Env>,
     ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
         let clause = clause_of(plan);
-        // Only READ COMMITTED can move to the snapshot that a recheck needs. SKIP LOCKED needs none.
+        // Only READ COMMITTED can move to the snapshot of a recheck. SKIP LOCKED needs none.
         let never_waits = |locks: &[RowLock]| locks.iter().all(|lock| lock.wait == LockWait::Skip);
         let is_deferred = may_defer
             && self.locking.snapshot.is_some()

@@ -1,7 +1,8 @@
 //! Locks the rows of a cursor or portal when they are fetched, as PostgreSQL does.
 //!
 //! The query has computed its [`Candidates`] in the snapshot of its beginning. A fetch *claims* the
-//! next ones: it locks them, like a statement that restarts if it is outdated, and then checks each.
+//! next ones: it locks them, like a statement that restarts if it is outdated, and then checks
+//! each.
 //!
 //! | since the beginning, the row was | the fetch |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! A FOR loop of PL/pgSQL skips the locked rows that its own transaction has changed since it began.
+//! A FOR loop of PL/pgSQL skips the locked rows that its transaction has changed since it began.
 
 use std::sync::Arc;
 

@@ -95,7 +95,8 @@ impl ClosureStream {
         let (requests, queue) = mpsc::channel(1);
         let all = stream::iter([first]).chain(ReceiverStream::new(queue));
         let mut client = ClosuresClient::new(transport);
-        let opened = client.close_through(direct::request(all.boxed())).await.ok()?;
+        let opened = client.close_through(direct::request(all.boxed())).await;
+        let opened = opened.inspect_err(log_failure).ok()?;
         let shortcut = direct::shortcut(&opened);
         let answers = direct::replies(opened);
         Self {
@@ -113,8 +114,12 @@ impl ClosureStream {
     }
 
     async fn answer(mut self) -> Option<Answered> {
-        Some((self.answers.next().await?.ok()?, self))
+        Some((self.answers.next().await?.inspect_err(log_failure).ok()?, self))
     }
+}
+
+fn log_failure(status: &Status) {
+    tracing::debug!(%status, "a stream of closures has failed, so single calls are used");
 }
 
 /// How a request reaches the owner.

@@ -97,8 +97,12 @@ pub(crate) async fn wait_until_known(router: &Arc<Router>, version: ClusterVersi
             tokio::time::sleep(FIRST_PAUSE).await;
         }
     };
-    // The version is raised in any case, and the others learn it later.
-    let _ = tokio::time::timeout(RECORD_TIMEOUT, known).await;
+    if tokio::time::timeout(RECORD_TIMEOUT, known).await.is_err() {
+        tracing::warn!(
+            version = version.0,
+            "the cluster version is raised, but some nodes will record it only later"
+        );
+    }
 }
 
 /// In a cluster that this program has created, raises the version as soon as the meta stream has an

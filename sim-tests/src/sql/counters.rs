@@ -61,7 +61,15 @@ async fn read_and_write(session: &mut Session, id: i64) -> SqlResult<()> {
         Level::ReadCommitted => "FOR UPDATE",
     };
     let read = format!("SELECT n FROM counter WHERE id = {id} {lock}");
-    let next = integer(&session.run(&read).await?, 0) + 1;
+    let rows = if session.level == Level::ReadCommitted && id == 1 {
+        // Others may increment it before the cursor locks it.
+        session.run(&format!("DECLARE k CURSOR FOR {read}")).await?;
+        session.think().await;
+        session.run("FETCH k").await?
+    } else {
+        session.run(&read).await?
+    };
+    let next = integer(&rows, 0) + 1;
     let write = format!("UPDATE counter SET n = {next} WHERE id = {id}");
     session.run(&write).await?;
     session.run("COMMIT").await.map(|_| ())

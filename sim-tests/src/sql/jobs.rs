@@ -21,10 +21,11 @@ const TAKE: &str = "
     DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
-    let take = match rng.random_range(0..5) {
+    let take = match rng.random_range(0..6) {
         0 | 1 => return enqueue(session, rng).await,
         2 => TAKE,
         3 => "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED",
+        4 => "DECLARE k CURSOR FOR SELECT id FROM job ORDER BY id FOR UPDATE SKIP LOCKED; FETCH 2 k",
         _ => "SELECT id FROM job ORDER BY priority, id LIMIT 2 FOR UPDATE SKIP LOCKED",
     };
     session.run("BEGIN").await?;

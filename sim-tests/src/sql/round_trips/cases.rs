@@ -118,6 +118,16 @@ fn single() -> Vec<Case> {
             [2, 2],
             committed([for_update, update]),
         ),
+        // Under READ COMMITTED, DECLARE locks the table, and FETCH the row.
+        case(
+            "cursor FOR UPDATE, update of its row",
+            [2, 3],
+            committed([
+                &format!("DECLARE k CURSOR FOR {for_update}"),
+                "FETCH ALL k",
+                update,
+            ]),
+        ),
         case(
             "LOCK TABLE within a range, ROLLBACK",
             [1, 1],

@@ -148,6 +148,8 @@ impl EngineSession {
             }
             self.context.take_requests();
             earlier = frame.run.take_effects();
+            // It may have waited for the rename of a role that it names.
+            Box::pin(self.refresh_roles()).await?;
         }
     }
 

@@ -1,5 +1,6 @@
 //! A user can neither take nor wait for locks on a table without rights on it.
 
+use super::script::eventually;
 use crate::embedded::Embedded;
 use crate::nodes::answer;
 
@@ -61,4 +62,27 @@ async fn locks_need_rights_and_show_no_values() {
     );
     let setting = "ALTER DATABASE meridian SET meridian.read_committed = on";
     assert_eq!(answer(&guest, setting).await, "error 42501");
+}
+
+/// PostgreSQL's does not wait, and revokes the privilege of the renamed role.
+#[tokio::test]
+async fn a_revoke_that_has_waited_for_a_rename_does_not_succeed_in_vain() {
+    let cluster = Embedded::with_users(&[]).await;
+    let options = "options='-c meridian.read_committed=on'";
+    let renamer = cluster.connect_with(0, "admin", options).await.unwrap();
+    let revoker = cluster.connect_with(1, "admin", options).await.unwrap();
+    let setup = "CREATE ROLE r; CREATE TABLE t (); GRANT ALL ON t TO r";
+    assert_eq!(answer(&renamer, setup).await, "");
+    assert_eq!(answer(&renamer, "BEGIN; ALTER ROLE r RENAME TO q").await, "");
+    let commit = async {
+        eventually(
+            &renamer,
+            "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted",
+            "t",
+        )
+        .await;
+        assert_eq!(answer(&renamer, "COMMIT").await, "");
+    };
+    let (revoked, ()) = tokio::join!(answer(&revoker, "BEGIN; REVOKE ALL ON t FROM r"), commit);
+    assert_eq!(revoked, "error 42704");
 }

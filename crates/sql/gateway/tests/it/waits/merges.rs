@@ -318,6 +318,21 @@ async fn newer_roles_pass_no_grant_to_the_next_holder_of_a_name() {
 }
 
 #[tokio::test]
+async fn a_replay_after_newer_roles_passes_no_grant_to_the_next_holder_of_a_name() {
+    beside_optimistic(
+        "
+        a: BEGIN; CREATE ROLE other; GRANT ALL ON t TO r
+        c: ALTER ROLE r RENAME TO former; CREATE ROLE r
+        a: SELECT 1 => 1
+        c: CREATE ROLE last
+        a: COMMIT
+        a: SELECT has_table_privilege('r', 't', 'SELECT') => f
+        a: SELECT has_table_privilege('former', 't', 'SELECT') => t",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_rename_leaves_no_privilege_for_its_database_to_the_old_name() {
     beside_optimistic(
         "
@@ -413,6 +428,19 @@ async fn a_change_of_attributes_and_a_new_holder_of_the_type_wait_for_each_other
         a: SELECT v, (TABLE x) FROM y => {(2)}|(2)";
     let is_postgres = std::env::var("POSTGRES").is_ok();
     read_committed(&(script + if is_postgres { "" } else { reverse })).await;
+}
+
+/// PostgreSQL does not wait here.
+#[tokio::test]
+async fn a_change_of_attributes_holds_nothing_while_it_waits_for_a_new_holder() {
+    let script = "
+        a: CREATE TYPE pair AS (a int); CREATE TABLE x (v pair)
+        b: BEGIN; CREATE TABLE y (v pair)
+        a: ALTER TYPE pair ADD ATTRIBUTE c int => waits
+        b: INSERT INTO x VALUES ('(1)'); ALTER TYPE pair ADD ATTRIBUTE b int; COMMIT
+        a resumes
+        a: TABLE x => (1,,)";
+    Sessions::read_committed().await.run(script).await;
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use meridian_sql_executor::{Waiting, lock_on, sequence_lock, table_lock};
 use meridian_sql_ir::catalog::{Catalog, ObjectLocks, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
@@ -87,6 +88,26 @@ impl TransactionState {
         [schemas, tables, last].concat()
     }
 
+    /// Before a change of attributes takes its `locks`, waits for those who give the type's values
+    /// a new place. They may go on to write its tables, or to change it too.
+    async fn outlast_new_holders(
+        &self,
+        change: &Change<'_>,
+        locks: &[Lock],
+        waiting: Waiting,
+    ) -> SqlResult<()> {
+        let changed = change.earlier.differing(&self.catalog);
+        let types: Vec<Lock> = changed
+            .filter(|old| old.as_type().is_some())
+            .map(|old| lock_on(keys::dependency(old.oid()), LockMode::Share))
+            .filter(|lock| locks.contains(lock) && !self.scope.held.has(lock))
+            .collect();
+        if types.is_empty() || !Feature::OnlineChanges.is_enabled(&*self.txn) {
+            return Ok(());
+        }
+        Box::pin(self.scope.held.wait_for_holders(types, waiting)).await
+    }
+
     /// [`Self::take_with_index_ids`] with those locks. They make the grant newer than the snapshot
     /// only if the schema changes of others do not commute with its own.
     pub(super) async fn take_with_objects(
@@ -99,6 +120,7 @@ impl TransactionState {
         is_concurrent: bool,
     ) -> SqlResult<Option<Grant>> {
         let all = self.with_object_locks(locks.clone(), change);
+        self.outlast_new_holders(change, &all, waiting).await?;
         locks.retain(|lock| !self.scope.held.has(lock));
         let mut with_guard = watched.clone();
         with_guard.push(KeyRange::point(Key(keys::catalog_guard())));

@@ -99,12 +99,18 @@ impl ExecutionContext {
             Plan::Function(scan) => self.function_scan(scan, env),
             Plan::ProjectSet(input, scan) => self.project_set(input, scan, env),
             Plan::Filter(input, condition) => self.filter(input, condition, env),
-            Plan::OneTimeFilter(input, condition) => produce(move |mut out| async move {
-                match self.holds(condition, &[], &env).await? {
-                    true => out.forward(self.rows(input, env)).await,
-                    false => Ok(()),
-                }
-            }),
+            Plan::OneTimeFilter(input, condition) => {
+                let demand = self.take_demand(plan);
+                produce(move |mut out| async move {
+                    if !self.holds(condition, &[], &env).await? {
+                        return Ok(());
+                    }
+                    if let Some(demand) = demand {
+                        self.note_demand(input, demand);
+                    }
+                    out.forward(self.rows(input, env)).await
+                })
+            }
             Plan::Project(input, exprs) => self.project(input, exprs, env),
             Plan::HashLookup(lookup) => self.hash_lookup(lookup, env),
             Plan::Join(join) => self.join(join, None, env),

@@ -48,11 +48,7 @@ impl ExecutionContext {
         let noted = loop {
             plan = match plan {
                 Plan::Project(input, exprs) if may_act || !exprs.iter().any(Expr::can_wait) => input,
-                Plan::OneTimeFilter(input, _) | Plan::With { body: input, .. } | Plan::Snapshot(input)
-                    if may_act =>
-                {
-                    input
-                }
+                Plan::With { body: input, .. } | Plan::Snapshot(input) if may_act => input,
                 // A hash join that spills reads all left rows before it returns one.
                 Plan::Join(join)
                     if may_act
@@ -62,8 +58,9 @@ impl ExecutionContext {
                 {
                     &join.left
                 }
-                // These two start their inputs later, and pass the demand on then.
+                // These start their inputs later, and pass the demand on then.
                 Plan::Cte(..)
+                | Plan::OneTimeFilter(..)
                 | Plan::Set {
                     operation: SetOperation::Union,
                     all: true,
@@ -76,7 +73,7 @@ impl ExecutionContext {
         self.statement.write_locks.lock().demand = Some((clause_id(noted), demand));
     }
 
-    /// What was noted for the locking clause with this input, or for this CTE scan or UNION ALL.
+    /// What was noted for the locking clause with this input, or for an operator that passes it on.
     pub(crate) fn take_demand(&self, input: &Plan) -> Option<Demand> {
         let noted = &mut self.statement.write_locks.lock().demand;
         let own = noted.take_if(|(id, _)| *id == clause_id(input));

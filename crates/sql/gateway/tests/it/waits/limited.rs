@@ -24,6 +24,11 @@ async fn a_limit_reaches_a_locking_clause_through_operators_that_drop_no_row() {
             "1",
             1,
         ),
+        (
+            format!("{with} SELECT id FROM w WHERE EXISTS (TABLE t UNION ALL TABLE t) LIMIT 2"),
+            "1 2",
+            2,
+        ),
         (format!("{with} SELECT EXISTS (TABLE w)"), "t", 1),
         (format!("SELECT EXISTS ({with} TABLE w)"), "t", 1),
         (

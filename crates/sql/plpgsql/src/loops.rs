@@ -6,7 +6,7 @@ use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::Direction;
-use meridian_sql_parser::plpgsql::{Instruction, Iteration, Op, Slot, Sql, Target};
+use meridian_sql_parser::plpgsql::{Instruction, Iteration, Op, Slot, Source, Sql, Target};
 use meridian_sql_types::value::Array;
 use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -272,8 +272,11 @@ fn loop_reader(code: &[Instruction], start: usize) -> Reader {
 
 /// How code reads a cursor that it opens.
 pub(super) fn cursor_reader(code: &[Instruction]) -> Reader {
-    let may_commit =
-        |instruction: &Instruction| matches!(instruction.op, Op::EndTransaction { .. } | Op::Call(_));
+    let may_commit = |instruction: &Instruction| match &instruction.op {
+        // Its text may be a CALL.
+        Op::Execute { source, .. } => matches!(source, Source::Dynamic { .. }),
+        op => matches!(op, Op::EndTransaction { .. } | Op::Call(_)),
+    };
     Reader {
         may_stop: true,
         may_commit: code.iter().any(may_commit),

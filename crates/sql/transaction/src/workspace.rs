@@ -437,9 +437,11 @@ impl Workspace {
         epoch
     }
 
-    /// The first epoch of the following writes.
+    /// The first epoch of the following writes. As after a view, the open loads buffer theirs.
     pub fn begin_epoch(&self) -> u64 {
-        self.buffer.begin_epoch()
+        let epoch = self.buffer.begin_epoch();
+        self.state().last_frozen = epoch - 1;
+        epoch
     }
 
     /// For each of these keys, whether it has a write from this epoch on that is not undone. Empty

@@ -3,6 +3,8 @@
 //! The query computes all its rows at once, and its locking clause notes their keys. If the clause
 //! is *deferred*, it locks nothing, and the reader locks each row before it returns it.
 
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +12,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::Demand;
@@ -30,7 +33,9 @@ pub struct Candidates {
     /// For each row, the primary keys of its locked tables.
     keys: Vec<Row>,
     is_deferred: bool,
-    /// The keys of further rows did not fit.
+    /// Those of `keys`, if it is deferred. A recheck finds a row by its keys alone.
+    hashes: BTreeSet<u64>,
+    /// The keys of further rows did not fit, or a join has repeated those of a deferred one.
     is_cut: bool,
     held: Held,
 }
@@ -49,6 +54,14 @@ fn clause_of(mut plan: &Plan) -> Option<(&Plan, &[RowLock])> {
     }
 }
 
+fn hash_of(key: &Row) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for value in key {
+        order::hash(value, &mut hasher);
+    }
+    hasher.finish()
+}
+
 impl Candidates {
     fn new(input: &Plan, locks: &[RowLock], is_deferred: bool, held: Held) -> Self {
         let mut locks = locks.to_vec();
@@ -60,6 +73,7 @@ impl Candidates {
             locks,
             keys: Vec::new(),
             is_deferred,
+            hashes: BTreeSet::new(),
             is_cut: false,
             held,
         }
@@ -69,7 +83,8 @@ impl Candidates {
         for key in keys {
             self.is_cut = self.is_cut
                 || self.held.bytes() > MAX_BYTES
-                || self.held.add_row(&key, size::slot::<Row>()).is_err();
+                || self.is_deferred && !self.hashes.insert(hash_of(&key))
+                || self.held.add_row(&key, size::slot::<(Row, u64)>()).is_err();
             if !self.is_cut {
                 self.keys.push(key);
             }
@@ -166,9 +181,11 @@ impl ExecutionContext {
         let clause = clause_of(plan);
         // Only READ COMMITTED can move to the snapshot of a recheck. SKIP LOCKED needs none.
         let never_waits = |locks: &[RowLock]| locks.iter().all(|lock| lock.wait == LockWait::Skip);
+        let can_recheck = |locks: &[RowLock]| self.locking.is_read_committed || never_waits(locks);
+        // A recheck compares committed rows, and those of a bulk load are not among them.
         let is_deferred = may_defer
             && self.locking.snapshot.is_some()
-            && clause.is_some_and(|(_, locks)| self.locking.is_read_committed || never_waits(locks));
+            && clause.is_some_and(|(_, locks)| can_recheck(locks) && self.are_shared(locks, &env));
         *self.candidates.lock() = clause
             .map(|(input, locks)| Box::new(Candidates::new(input, locks, is_deferred, self.memory.hold())));
         self.note_demand(plan, Demand::All);

@@ -143,6 +143,11 @@ impl ExecutionContext {
         })
     }
 
+    /// Whether other sessions can see all these tables.
+    pub(super) fn are_shared(&self, locks: &[RowLock], env: &Env) -> bool {
+        locks.iter().all(|lock| !Clause::new(lock, self, env).is_private)
+    }
+
     /// Takes only the locks on the tables.
     pub(super) async fn lock_intentions(&self, locks: &[RowLock], env: &Env) -> SqlResult<()> {
         let mut intentions = Vec::new();

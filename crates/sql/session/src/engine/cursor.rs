@@ -109,7 +109,7 @@ pub(super) struct CursorQuery {
     plan: CursorPlan,
     /// The side for which the visible columns are computed.
     planned_for: Caller,
-    /// For a query that locks. Such a cursor moves only forward.
+    /// For a query that locks, until the cursor [goes back](Cursors::settle).
     locked: Option<Arc<LockedRows>>,
     /// A reader takes the rows out. After its error or cancellation they stay lost.
     rows: Mutex<Option<CursorRows>>,
@@ -142,8 +142,18 @@ impl Cursor {
     /// What must be claimed before it moves: the number of the first row, and how many.
     fn to_claim(&self, direction: Direction) -> Option<(&LockedRows, (usize, usize))> {
         let (locked, returned) = (self.query.locked.as_ref()?, self.position - self.skipped);
-        let (_, last) = position::forward(returned, direction)?;
-        Some((locked, (self.position, last - returned)))
+        let wanted = match self.must_settle(direction) {
+            true => usize::MAX,
+            false => position::forward(returned, direction)?.1 - returned,
+        };
+        Some((locked, (self.position, wanted)))
+    }
+
+    /// Whether a routine's cursor that locks is about to move other than forward.
+    fn must_settle(&self, direction: Direction) -> bool {
+        self.query.locked.is_some()
+            && self.query.declaration.is_scrollable
+            && position::forward(self.position - self.skipped, direction).is_none()
     }
 }
 
@@ -276,6 +286,32 @@ impl Cursors {
         })
     }
 
+    /// Replaces a cursor that locks with a plain one, which has only the rows that it returns.
+    /// `changes`: those of all rows ahead. The old one stays intact, for a restart.
+    fn settle(&self, name: &str, old: &Cursor, changes: &Changes, context: &Context) -> SqlResult<Cursor> {
+        let mut rows = old.query.take_rows(name)?;
+        rows.remember(old.position, changes)?;
+        let settled = rows.settled(Memory::of_session(context.memory.clone(), usize::MAX).hold());
+        *old.query.rows.lock() = Some(rows);
+        let query = CursorQuery {
+            declaration: old.query.declaration.clone(),
+            columns: old.query.columns.clone(),
+            plan: old.query.plan.clone(),
+            planned_for: old.query.planned_for,
+            locked: None,
+            rows: Some(settled?).into(),
+            _surplus: None,
+        };
+        let cursor = Cursor {
+            query: Arc::new(query),
+            position: old.position - old.skipped,
+            skipped: 0,
+            ..*old
+        };
+        self.lock().open.insert(name.to_owned(), cursor.clone());
+        Ok(cursor)
+    }
+
     /// Moves a cursor, and returns how many rows it has passed. They go into the result, where
     /// they may have hidden columns. `changes`: what has come of [`Cursor::to_claim`].
     async fn fetch(
@@ -286,14 +322,18 @@ impl Cursors {
         context: &Arc<Context>,
         mut result: Option<&mut CountedRows>,
     ) -> SqlResult<usize> {
+        let mut cursor = self.used(name, caller)?;
+        if cursor.must_settle(direction) {
+            cursor = self.settle(name, &cursor, &std::mem::take(&mut changes), context)?;
+        }
         let Cursor {
             query,
             position,
             skipped,
             origin,
             ..
-        } = self.used(name, caller)?;
-        if !changes.is_empty() && !matches!(origin, Origin::Routine(_)) {
+        } = cursor;
+        if !changes.rows.is_empty() && !matches!(origin, Origin::Routine(_)) {
             // A replay reads the whole cursor where it was declared.
             self.forbid_replay(NoReplay::Used("a locking cursor whose rows have changed"));
         }
@@ -304,6 +344,9 @@ impl Cursors {
         }
         let mut rows = query.take_rows(name)?;
         rows.start(context).await?;
+        if is_scrollable && query.locked.is_some() {
+            rows.remember(position, &changes)?;
+        }
         let moved = if let Some((first, last)) = position::forward(position - skipped, direction) {
             let returns_all = first < last;
             let last = last.saturating_add(skipped + skips);

@@ -23,7 +23,8 @@ use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
-use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::error::Refusal;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -41,7 +42,7 @@ pub(crate) struct LockedRows {
     epoch: u64,
     /// `None`: the query has locked all its rows.
     recheck: Option<Recheck>,
-    prepared: Arc<Prepared>,
+    pub(super) prepared: Arc<Prepared>,
 }
 
 /// A query as it began.
@@ -54,25 +55,25 @@ struct Recheck {
     reader: OnceLock<Arc<Workspace>>,
 }
 
-/// The candidates that do not stay as they are, by their numbers. `None`: it is skipped.
+/// The candidates that do not stay as they are.
 #[derive(Default)]
-pub(super) struct Changes(BTreeMap<usize, Option<Row>>);
+pub(super) struct Changes {
+    /// By their numbers. `None`: it is skipped.
+    pub(super) rows: BTreeMap<usize, Option<Row>>,
+    _held: Option<Held>,
+}
 
 impl Changes {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub(super) fn skipped(&self) -> usize {
-        self.0.values().filter(|row| row.is_none()).count()
+        self.rows.values().filter(|row| row.is_none()).count()
     }
 
     /// Applies them to successive candidates, of which the first has this number.
-    pub(super) fn apply(&mut self, rows: &mut Vec<Row>, first: usize) {
+    pub(super) fn apply(&self, rows: &mut Vec<Row>, first: usize) {
         let mut numbers = first..;
         rows.retain_mut(
-            |row| match numbers.next().and_then(|number| self.0.remove(&number)) {
-                Some(changed) => changed.map(|changed| *row = changed).is_some(),
+            |row| match numbers.next().and_then(|number| self.rows.get(&number)) {
+                Some(changed) => changed.as_ref().map(|changed| row.clone_from(changed)).is_some(),
                 None => true,
             },
         );
@@ -135,6 +136,16 @@ impl LockedRows {
         Ok((rows, locked.map(Arc::new)))
     }
 
+    /// Whether a claim in this transaction takes locks.
+    pub(super) fn is_deferred_in(&self, workspace: &Arc<Workspace>) -> bool {
+        self.recheck.is_some() && self.belongs_to(workspace)
+    }
+
+    /// It does not after a replay, or once a procedure has ended its transaction.
+    fn belongs_to(&self, workspace: &Arc<Workspace>) -> bool {
+        std::ptr::eq(self.workspace.as_ptr(), Arc::as_ptr(workspace))
+    }
+
     /// For a client's cursor that has just been opened.
     pub(super) async fn lock_tables(&self, frame: &Frame) -> SqlResult<()> {
         match self.recheck {
@@ -166,27 +177,27 @@ impl LockedRows {
         workspace: &Arc<Workspace>,
         (mut next, mut wanted): (usize, usize),
     ) -> SqlResult<Changes> {
-        let mut changes = Changes::default();
-        if !std::ptr::eq(self.workspace.as_ptr(), Arc::as_ptr(workspace)) {
-            let what = "the cursor has ended with its transaction";
-            let ended =
-                || SqlError::new(state::INVALID_CURSOR_NAME, what).hint("Open it again after COMMIT.");
-            return self.recheck.as_ref().map_or(Ok(changes), |_| Err(ended()));
+        if !self.belongs_to(workspace) {
+            return Ok(Changes::default());
         }
+        let (mut rows, mut held) = (BTreeMap::new(), frame.run.memory.hold());
         let count = self.candidates.keys().len();
         while wanted > 0 && next < count {
             let taken = self.candidates.lock(&frame.run, next, wanted, &frame.env).await?;
             let end = (taken.last().filter(|_| taken.len() == wanted)).map_or(count, |last| last + 1);
             let busy = (next..end).filter(|number| taken.binary_search(number).is_err());
-            changes.0.extend(busy.map(|number| (number, None)));
+            rows.extend(busy.map(|number| (number, None)));
             for numbers in taken.chunks(BATCH) {
-                let changed = self.check(frame, workspace, numbers).await?;
-                wanted -= numbers.len() - changed.skipped();
-                changes.0.extend(changed.0);
+                let changed = self.check(frame, workspace, numbers, &mut held).await?;
+                wanted -= numbers.len() - changed.values().filter(|row| row.is_none()).count();
+                rows.extend(changed);
             }
             next = end;
         }
-        Ok(changes)
+        Ok(Changes {
+            rows,
+            _held: Some(held),
+        })
     }
 
     /// Finds what has become of candidates that are locked.
@@ -195,7 +206,8 @@ impl LockedRows {
         frame: &Frame,
         workspace: &Arc<Workspace>,
         numbers: &[usize],
-    ) -> SqlResult<Changes> {
+        held: &mut Held,
+    ) -> SqlResult<BTreeMap<usize, Option<Row>>> {
         let stored = |number: usize| self.candidates.stored_keys(number).map(move |key| (number, key));
         let (owners, keys): (Vec<usize>, Vec<Bytes>) = numbers.iter().copied().flat_map(stored).unzip();
         let written = owners
@@ -214,11 +226,12 @@ impl LockedRows {
                         Some(_) => Box::pin(recheck.row(frame, &self.candidates, *number)).await?,
                         None => None,
                     };
+                    held.add_rows(row.as_slice())?;
                     changes.insert(*number, row);
                 }
             }
         }
-        Ok(Changes(changes))
+        Ok(changes)
     }
 }
 
@@ -236,11 +249,11 @@ impl Recheck {
 
     /// What the query now returns in place of one candidate.
     async fn row(&self, fetching: &Frame, candidates: &Candidates, number: usize) -> SqlResult<Option<Row>> {
-        let (mut has_join, mut is_readable) = (false, true);
-        self.query.plan.visit(&mut |operator| match operator {
-            Plan::Join(..) => has_join = true,
-            Plan::Scan(table, _) => is_readable &= is_stored_alike(table, &fetching.env.catalog),
-            _ => {}
+        let mut is_readable = true;
+        self.query.plan.visit(&mut |operator| {
+            if let Plan::Scan(table, _) = operator {
+                is_readable &= is_stored_alike(table, &fetching.env.catalog);
+            }
         });
         if !is_readable {
             let cause = "A table that the query reads has been altered since its first row.";
@@ -257,11 +270,7 @@ impl Recheck {
         };
         let (plan, _) = frame.optimize(self.query_for(key, &frame)?)?;
         let rows: Vec<Row> = frame.run.rows(&plan, frame.env.clone()).try_concat().await?;
-        // A join can have several candidates for one locked row, and each takes one of the results.
-        let stored: Vec<Bytes> = candidates.stored_keys(number).collect();
-        let is_same = |other: &usize| candidates.stored_keys(*other).eq(stored.iter().cloned());
-        let earlier = (0..number).take_while(|_| has_join).filter(is_same);
-        Ok(rows.into_iter().nth(earlier.count()))
+        Ok(rows.into_iter().next())
     }
 
     /// The query with a filter for these keys in place of its locking clause.

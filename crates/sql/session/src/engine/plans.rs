@@ -216,7 +216,12 @@ impl Properties {
             bytes += NODE_BYTES + node.as_constant().map_or(0, size::heap);
             may_have_effects |= node.is_volatile_node() || matches!(node.kind, Kind::Routine { .. });
             uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
-            locks |= matches!(node.kind, Kind::Call { function, .. } if is_lock_function(function));
+            locks |= match &node.kind {
+                Kind::Call { function, .. } => is_lock_function(function),
+                // Even a STABLE routine may fetch from a cursor that locks.
+                Kind::Routine { args, .. } => args.iter().any(|arg| arg.ty.oid == Oid::REFCURSOR),
+                _ => false,
+            };
         });
         Self {
             command,

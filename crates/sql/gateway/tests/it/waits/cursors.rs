@@ -2,9 +2,11 @@
 
 use tokio_postgres::Transaction;
 
-use super::script::{Sessions, connect, read_committed};
+use super::script::{Sessions, by_default, connect, read_committed};
 
 const FREE: &str = "SELECT id FROM t ORDER BY id FOR UPDATE SKIP LOCKED";
+const OPEN: &str = "CREATE FUNCTION opened(k refcursor) RETURNS refcursor LANGUAGE plpgsql \
+    AS $$ BEGIN OPEN k FOR SELECT n FROM t ORDER BY id FOR UPDATE; RETURN k; END $$";
 
 #[tokio::test]
 async fn a_cursor_locks_and_awaits_only_the_rows_that_it_passes() {
@@ -48,15 +50,29 @@ async fn a_fetch_rechecks_a_row_that_another_has_changed() {
 }
 
 #[tokio::test]
-async fn a_recheck_keeps_the_rows_of_a_join_apart() {
+async fn a_recheck_joins_the_row_again() {
     read_committed(
         "
-        a: INSERT INTO child VALUES (1, 1), (2, 2), (3, 2), (4, 3)
+        a: INSERT INTO child VALUES (1, 1), (2, 2), (3, 3)
         a: BEGIN; DECLARE k CURSOR FOR SELECT n + c.id FROM t JOIN child c ON parent = t.id ORDER BY c.id FOR NO KEY UPDATE OF t
         a: FETCH k => 11
-        b: UPDATE t SET n = 200 WHERE id = 2; DELETE FROM child WHERE id = 4
-        a: FETCH k => 202
-        a: FETCH ALL k => 203 34
+        b: UPDATE t SET n = 200 WHERE id = 2; DELETE FROM child WHERE id = 3
+        a: FETCH ALL k => 202 33
+        a: COMMIT",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_join_that_repeats_a_changed_row_misses_none_of_its_partners() {
+    read_committed(
+        "
+        a: INSERT INTO child VALUES (1, 2), (2, 2), (3, 2)
+        b: BEGIN; UPDATE t SET n = 200 WHERE id = 2
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n + c.id FROM t JOIN child c ON parent = t.id ORDER BY c.id FOR UPDATE OF t; FETCH k => waits
+        b: COMMIT
+        a resumes => 201
+        a: DELETE FROM child WHERE id = 1; FETCH ALL k => 202 203
         a: COMMIT",
     )
     .await;
@@ -133,6 +149,86 @@ async fn a_loop_of_a_procedure_stops_locking_at_its_exit() {
         a: DO $$ DECLARE x int; BEGIN FOR x IN SELECT id FROM t ORDER BY id FOR UPDATE LOOP EXIT; END LOOP; COMMIT; END $$",
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_fetch_that_waits_in_a_procedure_or_a_stable_function_gets_the_new_row() {
+    let next = "CREATE FUNCTION next(k refcursor) RETURNS int STABLE LANGUAGE plpgsql \
+        AS $$ DECLARE x int; BEGIN FETCH k INTO x; RETURN x; END $$";
+    let script = format!(
+        "
+        a: {OPEN}; {next}
+        b: BEGIN; UPDATE t SET n = 200 WHERE id = 2
+        a: DO $$ DECLARE k refcursor; x int; BEGIN COMMIT; k := opened('k'); MOVE k; FETCH k INTO x; UPDATE t SET n = x + 1 WHERE id = 2; END $$ => waits
+        b: COMMIT
+        a resumes
+        b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 2
+        a: BEGIN; SELECT next(opened('k')) => 10
+        a: SELECT next('k') => waits
+        b: COMMIT
+        a resumes => 202
+        a: COMMIT"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_cursor_that_has_ended_survives_a_replay() {
+    let script = format!(
+        "
+        a: INSERT INTO child VALUES (1, 1)
+        a: BEGIN; DECLARE k CURSOR FOR {FREE}; FETCH ALL k => 1 2 3 4
+        b: UPDATE child SET parent = NULL
+        a: SELECT parent IS NULL FROM child FOR UPDATE => t
+        a: FETCH k
+        a: COMMIT"
+    );
+    by_default(&script).await;
+}
+
+/// PostgreSQL refuses all of this.
+#[tokio::test]
+async fn the_cursor_of_a_routine_goes_back_and_outlasts_a_commit() {
+    let script = format!(
+        "
+        a: {OPEN}; SET meridian.read_committed = on
+        a: BEGIN; SELECT opened('k') => k
+        b: DELETE FROM t WHERE id = 2; UPDATE t SET n = n + 1 WHERE id > 2
+        a: FETCH 2 k => 10 31
+        a: UPDATE t SET n = 0 WHERE CURRENT OF k
+        a: FETCH PRIOR k => 10
+        c: {FREE}
+        a: FETCH ALL k => 31 41
+        a: FETCH LAST k => 41
+        a: DELETE FROM t WHERE CURRENT OF k
+        a: COMMIT; SELECT n FROM t ORDER BY id => 10 0
+        a: DO $$ DECLARE k refcursor := opened('k'); x int; BEGIN COMMIT; FETCH k INTO x; ASSERT x = 10; END $$"
+    );
+    by_default(&script).await;
+}
+
+/// PostgreSQL refuses the COMMIT.
+#[tokio::test]
+async fn a_loop_keeps_its_rows_if_a_dynamic_statement_commits() {
+    let query = "SELECT 0 UNION ALL SELECT id FROM t WHERE id = 5";
+    let script = format!(
+        "a: DO $$ DECLARE x int; BEGIN INSERT INTO t VALUES (5); FOR x IN {query} LOOP \
+        EXECUTE 'DO $x$ BEGIN COMMIT; END $x$'; END LOOP; ASSERT x = 5; END $$"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_cursor_returns_the_unchanged_rows_of_a_bulk_load() {
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        let script = "
+            a: BEGIN; CREATE TABLE copy AS TABLE t; SELECT count(*) FROM copy => 4
+            a: DECLARE k CURSOR FOR SELECT id FROM copy ORDER BY id FOR UPDATE
+            b: INSERT INTO child VALUES (1)
+            a: DELETE FROM copy WHERE id = 3; FETCH ALL k => 1 2 4
+            a: COMMIT";
+        sessions.run(script).await;
+    }
 }
 
 async fn fetch(transaction: &Transaction<'_>, portal: &tokio_postgres::Portal, limit: i32) -> Vec<i32> {

@@ -72,6 +72,7 @@ impl EngineSession {
                 (false, false) => Keeping::None,
             },
             width: planned.columns.len(),
+            changes: Changes::default(),
         };
         let name = &name.value;
         let taken = self.context.objects.add_cursor(name, declaration.clone())?;

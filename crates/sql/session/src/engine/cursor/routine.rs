@@ -19,7 +19,7 @@ use super::memory::stays_with_statement;
 use super::plan::check_declaration;
 use super::{Caller, CountedRows, Cursor, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State};
 use crate::engine::describe::computed_column;
-use crate::engine::locked_rows::Changes;
+use crate::engine::locked_rows::{Changes, LockedRows};
 use crate::engine::replay::NoReplay;
 use crate::engine::routines::{CursorResult, Embedded, RoutineStatement, Spi};
 
@@ -139,7 +139,7 @@ impl Spi {
             statement: prepared.statement.clone(),
             is_holdable: declare.is_some_and(|declare| declare.hold),
             is_binary: declare.is_some_and(|declare| declare.binary),
-            is_scrollable: is_scrollable && locked.is_none(),
+            is_scrollable,
             created_at: context.statement_time,
         };
         let taken = context.objects.add_cursor(&name, declaration.clone()).ok();
@@ -165,6 +165,7 @@ impl Spi {
             kept,
             keeping: Keeping::All,
             width: plan.fields.len(),
+            changes: Changes::default(),
         };
         let column = |(name, ty): &(String, _)| computed_column(name, *ty);
         let query = CursorQuery {
@@ -182,6 +183,19 @@ impl Spi {
         Ok(name)
     }
 
+    fn takes_locks(&self, locked: &LockedRows) -> bool {
+        locked.is_deferred_in(&self.level().host.workspace)
+    }
+
+    /// [`LockedRows::claim`] for a routine, which also locks ahead.
+    async fn claim(&self, locked: &LockedRows, (passed, wanted): (usize, usize)) -> SqlResult<Changes> {
+        let (frame, workspace) = (self.frame()?, self.level().host.workspace.clone());
+        if passed > 0 && self.takes_locks(locked) {
+            Box::pin(locked.lock_ahead(&frame, passed)).await?;
+        }
+        locked.claim(&frame, &workspace, (passed, wanted)).await
+    }
+
     /// Moves a cursor. Returns its columns, the rows unless it is MOVE, and their number.
     pub(crate) async fn fetch_rows(
         &self,
@@ -193,13 +207,11 @@ impl Spi {
         let cursor = cursors.used(name, Caller::Routine)?;
         let query = &cursor.query;
         let changes = match cursor.to_claim(direction) {
-            Some((locked, part)) => {
-                let (frame, workspace) = (self.frame()?, self.level().host.workspace.clone());
-                if cursor.position > 0 {
-                    Box::pin(locked.lock_ahead(&frame, cursor.position)).await?;
-                }
-                Box::pin(locked.claim(&frame, &workspace, part)).await?
+            // No enclosing statement would restart.
+            Some((locked, part)) if self.locks_by_statement() && self.takes_locks(locked) => {
+                Box::pin(self.until_current(&locked.prepared, || self.claim(locked, part))).await?
             }
+            Some((locked, part)) => Box::pin(self.claim(locked, part)).await?,
             None => Changes::default(),
         };
         let mut result = CountedRows::new(self.hold());

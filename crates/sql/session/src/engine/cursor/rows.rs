@@ -7,6 +7,7 @@ use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Context, Datum, SqlResult};
 
 use super::Caller;
+use crate::engine::locked_rows::Changes;
 use crate::engine::portal::{Ending, OpenPortal};
 use crate::engine::routines::Unread;
 
@@ -67,9 +68,35 @@ pub(super) struct CursorRows {
     pub(super) keeping: Keeping,
     /// How many columns are not hidden.
     pub(super) width: usize,
+    /// If it locks and may go back: what has become of the rows that it has passed.
+    pub(super) changes: Changes,
 }
 
 impl CursorRows {
+    /// Keeps the changes of a claim from this position on, in place of any that were undone.
+    pub(super) fn remember(&mut self, position: usize, claim: &Changes) -> SqlResult<()> {
+        drop(self.changes.rows.split_off(&position));
+        for (number, row) in &claim.rows {
+            self.kept.held.add_rows(row.as_slice())?;
+            self.changes.rows.insert(*number, row.clone());
+        }
+        Ok(())
+    }
+
+    /// A copy with these changes, of a routine's cursor.
+    pub(super) fn settled(&self, mut held: Held) -> SqlResult<Self> {
+        let mut rows = self.kept.rows.clone();
+        self.changes.apply(&mut rows, 0);
+        held.add_rows(&rows)?;
+        Ok(Self {
+            source: Source::Exhausted(None),
+            count: rows.len(),
+            kept: CountedRows { rows, held },
+            changes: Changes::default(),
+            ..*self
+        })
+    }
+
     /// The row with this number, from 1, if it is kept.
     pub(super) fn get(&self, number: usize) -> Option<&Row> {
         self.kept.rows.iter().nth_back(self.count.checked_sub(number)?)

@@ -27,6 +27,7 @@ use meridian_sql_ir::expr::{Expr, Kind, Row};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
@@ -136,7 +137,7 @@ impl Spi {
     }
 
     /// Whether it has ended a transaction, and is in one with READ COMMITTED.
-    pub(super) fn locks_by_statement(&self) -> bool {
+    pub(in crate::engine) fn locks_by_statement(&self) -> bool {
         let control = self.control.as_ref();
         control.is_some_and(|control| control.present.lock().is_some())
             && self.level().run.locking.locks_writes
@@ -176,8 +177,10 @@ impl Spi {
         variables: &dyn Variables,
         reading: Reading,
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
-        self.until_current(statement, || self.complete(statement, body, variables, reading))
-            .await
+        self.until_current(&statement.prepared, || {
+            self.complete(statement, body, variables, reading)
+        })
+        .await
     }
 
     /// Whether a statement that does not restart alone needs [`Self::call_after_arguments`].
@@ -196,7 +199,7 @@ impl Spi {
         variables: &dyn Variables,
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
         let evaluate = || self.with_arguments(statement, body, variables);
-        let (plan, planned, frame) = self.until_current(statement, evaluate).await?;
+        let (plan, planned, frame) = self.until_current(&statement.prepared, evaluate).await?;
         self.share_control(&frame);
         let call = NestedCall::begin(&frame, &statement.prepared.statement);
         let rows: SqlResult<Vec<Row>> = frame.run.rows(&plan, frame.env.clone()).try_concat().await;
@@ -226,9 +229,9 @@ impl Spi {
 
     /// Does the work of a statement in a new snapshot and takes its locks, again while it is
     /// outdated.
-    async fn until_current<T, F: Future<Output = SqlResult<T>>>(
+    pub(in crate::engine) async fn until_current<T, F: Future<Output = SqlResult<T>>>(
         &self,
-        statement: &Embedded,
+        prepared: &Arc<Prepared>,
         work: impl Fn() -> F,
     ) -> SqlResult<T> {
         let level = self.level();
@@ -236,7 +239,7 @@ impl Spi {
         let (first_lock, mut earlier, mut attempt) = (held.mark(), Effects::default(), 0);
         loop {
             self.ask(Request::Start { earlier, attempt }).await?;
-            let frame = self.frame_for(&statement.prepared, self.present()?);
+            let frame = self.frame_for(prepared, self.present()?);
             let start = self.begin_subtransaction(HandledWaits::None).await?;
             let result = work().await;
             let failure = result.as_ref().err().cloned();

@@ -408,10 +408,7 @@ impl ExecutionContext {
             .transaction
             .locks
             .use_table(table.storage, mode, self.since());
-        if is_new
-            && self.locking.locks_writes
-            && !self.transaction.written_tables.lock().contains(&table.storage)
-        {
+        if is_new && self.locking.locks_writes && !self.transaction.locks.is_writer_of(table.storage) {
             self.want_lock(&keys::table_version(table.storage), LockMode::RowShare);
         }
         if is_new && !is_broken(Rule::TableVersion) {

@@ -380,6 +380,11 @@ impl Locks {
         self.0.lock().use_table(storage, mode, since)
     }
 
+    /// Whether it has written a table, and has not undone that.
+    pub(crate) fn is_writer_of(&self, storage: u32) -> bool {
+        self.0.lock().table_use(storage, LockMode::RowExclusive).is_some()
+    }
+
     /// The tables that it relies on.
     pub fn uses(&self) -> Vec<TableUse> {
         self.0.lock().uses.clone()

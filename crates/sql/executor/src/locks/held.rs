@@ -371,22 +371,39 @@ impl HeldLocks {
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
         self.state.lock().spare = 0..0;
-        self.release_undone(mark).await;
+        self.release_undone(mark, &BTreeSet::new()).await;
     }
 
-    /// The same within a statement, which keeps its spare locks.
-    pub async fn release_undone(&self, mark: usize) {
+    /// The same within a statement, which keeps its spare locks, and the `kept` ones unless packed.
+    pub async fn release_undone(&self, mark: usize, kept: &BTreeSet<Lock>) {
         self.release_ahead().await;
         self.release_packed(None, mark).await;
-        self.release_if(|_, hold| hold.number >= mark).await;
+        self.release_if(|held, hold| hold.number >= mark && !kept.contains(held))
+            .await;
     }
 
-    /// Adds the locks since a mark to the spare ones, if the statement has any.
-    pub fn make_spare(&self, mark: usize) {
+    /// Adds those locks to the spare ones instead, if the statement has any.
+    pub fn make_spare(&self, mark: usize, kept: &BTreeSet<Lock>) {
         let State { held, spare, .. } = &mut *self.state.lock();
         if spare.start < spare.end {
-            for hold in held.values_mut().filter(|hold| hold.number >= mark) {
-                hold.number = spare.start;
+            for (lock, hold) in held {
+                if hold.number >= mark && !kept.contains(lock) {
+                    hold.number = spare.start;
+                }
+            }
+        }
+    }
+
+    /// Makes all locks spare that the client has not asked for, so that any wait gives them up.
+    pub fn give_way(&self) {
+        let state = &mut *self.state.lock();
+        if state.spare.is_empty() {
+            state.next += 1;
+            state.spare = state.next - 1..state.next;
+        }
+        for hold in state.held.values_mut() {
+            if hold.tenure != Tenure::Promised {
+                hold.number = state.spare.start;
             }
         }
     }

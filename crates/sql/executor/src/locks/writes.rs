@@ -17,6 +17,7 @@
 //! for a *handled* key, which is written under ON CONFLICT or an exception handler. Such keys are
 //! noted, and a lost race for one stays a conflict.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -92,19 +93,26 @@ pub struct Handling {
 
 impl Handling {
     /// The writes since its beginning are undone, so the statement needs none of their locks.
-    pub fn undo(&self) {
+    /// Returns the locks of earlier writes that it has asked for meanwhile, and still needs.
+    /// `has_ended_wait`: that request may have failed.
+    pub fn undo(&self, has_ended_wait: bool) -> BTreeSet<Lock> {
         let noted = &mut *self.statement.write_locks.lock();
         let kept = self.locks.min(noted.locks.len());
         let unasked = noted.locks.drain(kept..).skip(noted.asked.saturating_sub(kept));
         let room = MAX_LOCKS.saturating_sub(noted.undone.len());
         noted.undone.extend(unasked.take(room));
-        // The rollback releases the locks of earlier writes too, if they were taken meanwhile.
-        noted.asked = noted.asked.min(self.asked);
+        let earlier = self.asked.min(noted.asked).min(kept)..noted.asked.min(kept);
+        noted.asked = if has_ended_wait {
+            earlier.start
+        } else {
+            earlier.end
+        };
         noted.of_tables.truncate(self.of_tables);
         noted.tables.truncate(self.tables);
         if !self.has_further {
             noted.further = LockList::default();
         }
+        noted.locks.get(earlier).into_iter().flatten().cloned().collect()
     }
 }
 
@@ -212,8 +220,14 @@ impl ExecutionContext {
     }
 
     /// Takes the locks for the writes so far, which would otherwise follow those of a later write.
-    pub async fn lock_earlier_writes(&self, env: &Env) -> SqlResult<()> {
+    /// An autocommit statement knows only the first rows that it has changed.
+    pub async fn lock_earlier_writes(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let (mut locks, mut watched) = (Vec::new(), Vec::new());
+        if !self.locking.locks_writes {
+            locks.extend_from_slice(&self.statement.changed_rows.lock());
+            retain_shared(&mut locks, is_shared);
+            self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
+        }
         let rows = self.prepend_write_locks(&mut locks, &mut watched, env);
         if locks.is_empty() {
             return Ok(());
@@ -436,13 +450,13 @@ impl ExecutionContext {
         }
     }
 
-    /// What [`Self::lock_writes`] would ask for. `None`: they are too many.
+    /// What [`Self::lock_writes`] would be the first to ask for. `None`: they are too many.
     pub fn needed_locks(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> Option<NeededLocks> {
         let noted = self.statement.write_locks.lock();
         if noted.tables.iter().any(|table| table.has_overflowed) || !noted.further.is_empty() {
             return None;
         }
-        let mut locks = noted.locks.clone();
+        let mut locks = noted.locks.get(noted.asked..).unwrap_or_default().to_vec();
         self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
         retain_shared(&mut locks, is_shared);
         self.add_sequence_locks(&mut locks, &env.catalog);

@@ -76,6 +76,9 @@ impl EngineSession {
             self.context = context;
             return Ok(Committed::MustRestart);
         }
+        if let Some(open) = &self.open {
+            open.give_way();
+        }
         self.contention.executed(&context);
         let committed = self.commit_open(Rerun::Restart, contender).await?;
         match committed {

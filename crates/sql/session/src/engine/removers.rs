@@ -44,6 +44,7 @@ impl TransactionState {
         }
         let (run, env) = (&frame.run, &frame.env);
         let is_shared = |storage| self.is_open_to_others(storage);
+        self.give_way();
         await_causes(run, env, failure, is_shared).await?;
         // An autocommit statement can restart here, but not for a violation in its commit.
         if failure.is_none() && !self.locks_writes() && self.has_deferred_checks() {

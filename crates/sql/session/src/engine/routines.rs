@@ -38,7 +38,7 @@ mod subtransaction;
 mod transactions;
 mod unplanned;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::TryStreamExt;
@@ -85,6 +85,8 @@ pub(crate) struct RoutineRuntime {
     simple_functions: Mutex<Vec<simple_functions::SimpleFunction>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
+    /// A statement of a body has locked its own writes.
+    has_locked_at_once: AtomicBool,
 }
 
 /// The state of a transaction as its routines have left it.
@@ -161,6 +163,7 @@ impl RoutineRuntime {
             generations: generation::Generations::default(),
             simple_functions: Mutex::default(),
             changing: AtomicUsize::new(0),
+            has_locked_at_once: AtomicBool::new(false),
         }
     }
 

@@ -300,6 +300,79 @@ async fn an_undone_write_waits_but_keeps_no_lock() {
     read_committed(script).await;
 }
 
+/// Each body waits for `b` before its block, so `b` can still write the row of that block.
+#[tokio::test]
+async fn a_write_that_locks_at_once_keeps_its_place_in_the_order() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions
+        .run("a: CREATE TABLE s (id int PRIMARY KEY, n int); INSERT INTO s VALUES (1, 0)")
+        .await;
+    let block = "BEGIN UPDATE s SET n = n + 1; EXCEPTION WHEN deadlock_detected THEN END";
+    let (update, skip) = (
+        "UPDATE t SET n = n + 1 WHERE id = 4",
+        "INSERT INTO t VALUES (4) ON CONFLICT DO NOTHING",
+    );
+    let refer = "INSERT INTO child VALUES (1, 4)";
+    let undone = format!("BEGIN {update}; RAISE 'undo'; EXCEPTION WHEN raise_exception THEN END");
+    for (begin, body, expected) in [
+        ("", format!("{update}; {block}"), ""),
+        ("", format!("{update}; {block}; RAISE 'fail'"), "error P0001"),
+        ("", format!("{refer}; {block}"), "error 23503"),
+        ("", format!("{refer}; {block}; COMMIT"), "error 23503"),
+        ("", format!("{skip}; {block}"), ""),
+        ("BEGIN;", format!("{skip}; {block}"), ""),
+        ("BEGIN;", format!("{undone}; {block}"), ""),
+    ] {
+        let script = format!(
+            "
+            b: INSERT INTO t VALUES (4) ON CONFLICT DO NOTHING
+            b: BEGIN; DELETE FROM t WHERE id = 4
+            a: {begin} DO $$ BEGIN {body}; END $$ => waits
+            b: SET LOCAL lock_timeout = '500ms'; UPDATE s SET n = 100; COMMIT
+            a resumes => {expected}
+            a: COMMIT; TABLE s => 1|{}",
+            100 + i32::from(expected.is_empty())
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_handler_keeps_the_locks_of_other_writes() {
+    let script = "
+        c: BEGIN; UPDATE t SET n = 200 WHERE id = 2
+        a: BEGIN; DO $$ BEGIN UPDATE t SET n = n + 1 WHERE id = 1; BEGIN UPDATE t SET n = 0 WHERE id = 2; \
+            RAISE 'undo'; EXCEPTION WHEN raise_exception OR deadlock_detected THEN END; END $$ => waits
+        b: BEGIN; UPDATE t SET n = n * 2 WHERE id = 1 RETURNING n => waits
+        c: ROLLBACK
+        a resumes
+        a: COMMIT
+        b resumes => 22
+        b: COMMIT
+        a: BEGIN; DO $$ BEGIN BEGIN UPDATE t SET n = 0; RAISE 'undo'; EXCEPTION WHEN OTHERS THEN END; \
+            INSERT INTO child VALUES (1, 1); END $$
+        b: BEGIN; LOCK t IN EXCLUSIVE MODE NOWAIT => error 55P03";
+    read_committed(script).await;
+}
+
+/// `b` changes row 1 whenever it is free, so each attempt that has to lock it is outdated.
+#[tokio::test]
+async fn a_block_that_fails_to_lock_a_row_does_not_restart_for_ever() {
+    let script = "
+        c: BEGIN; UPDATE t SET n = 200 WHERE id = 2; SAVEPOINT gate; UPDATE t SET n = 100 WHERE id = 1
+        b: DO $$ BEGIN COMMIT; WHILE NOT EXISTS (TABLE child) LOOP UPDATE t SET n = n + 1 WHERE id = 1; \
+            COMMIT; END LOOP; END $$ => waits
+        c: ROLLBACK TO gate
+        a: SET statement_timeout = '20s'
+        a: DO $$ BEGIN UPDATE t SET n = -n WHERE id = 1; BEGIN SET LOCAL lock_timeout = '300ms'; \
+            UPDATE t SET n = 0 WHERE id = 2; EXCEPTION WHEN lock_not_available THEN END; END $$
+        a: BEGIN; DO $$ BEGIN PERFORM pg_sleep(0.3); PERFORM FROM t WHERE id = 1 FOR UPDATE; \
+            PERFORM FROM t WHERE id = 2 FOR UPDATE NOWAIT; EXCEPTION WHEN lock_not_available THEN END $$
+        c: INSERT INTO child VALUES (1, 3); COMMIT
+        b resumes";
+    read_committed(script).await;
+}
+
 /// On the old version of the row, each statement fails or does nothing.
 #[tokio::test]
 async fn a_statement_awaits_the_writer_of_a_row_that_it_refuses() {

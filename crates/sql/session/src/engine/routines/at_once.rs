@@ -23,6 +23,7 @@ use super::{Embedded, Opened, Spi};
 use crate::engine::lock_table::is_open_to_others;
 use crate::engine::plans::{Plannable, StatementPlan};
 use crate::engine::removers::await_causes;
+use crate::engine::transaction::TransactionState;
 
 /// The waits for locks whose errors a block handles.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,21 +84,37 @@ impl Spi {
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
         let (level, env) = (self.level(), self.present()?.env);
         let of_caller = Env::new(self.caller_context().clone(), env.catalog.clone());
-        if let Err(error) = level.run.lock_earlier_writes(&of_caller).await {
+        let committed = level.host.pending.lock().committed.clone();
+        let is_shared = |storage| is_open_to_others(&committed, storage);
+        let earlier = async {
+            await_causes(&level.run, &of_caller, None, is_shared).await?;
+            level.run.lock_earlier_writes(&of_caller, is_shared).await
+        };
+        if let Err(error) = earlier.await {
             self.has_failed.store(true, Ordering::Relaxed);
             return Err(error);
         }
+        level.host.has_locked_at_once.store(true, Ordering::Relaxed);
         let _earlier = level.run.set_writes_aside();
         level.locks_writes.store(true, Ordering::Relaxed);
         let run = level.statement_run(self.is_volatile);
         let opened = self.complete(statement, body, variables, reading).await;
         level.locks_writes.store(false, Ordering::Relaxed);
-        let committed = level.host.pending.lock().committed.clone();
-        let is_shared = |storage| is_open_to_others(&committed, storage);
         let failure = opened.as_ref().err().cloned();
         await_causes(&run, &env, failure.as_ref(), is_shared).await?;
         let opened = opened?;
         run.lock_writes(&env, None, is_shared).await?;
         Ok(opened)
+    }
+}
+
+impl TransactionState {
+    /// Comes before an autocommit statement may wait for its other writes, which it has not locked.
+    /// They may be the earlier ones, so it must not keep the locks of its routines meanwhile.
+    pub(in crate::engine) fn give_way(&self) {
+        let has_locked = self.host.has_locked_at_once.load(Ordering::Relaxed);
+        if has_locked && !self.locks_writes() && !self.changes_schema() {
+            self.scope.held.give_way();
+        }
     }
 }

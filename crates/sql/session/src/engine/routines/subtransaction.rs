@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::{ConstraintModes, Handling};
+use meridian_sql_types::error::state;
 use meridian_sql_types::settings::SettingRequest;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -13,6 +14,10 @@ use super::at_once::HandledWaits;
 use super::{Pending, Spi};
 use crate::engine::block::Mark;
 use crate::engine::conflict_queue::has_ended_wait;
+
+/// So many attempts of a statement release the locks of a block that has failed to get another one.
+/// Its holder may be waiting for them, while the body tries again.
+const RELEASING_ATTEMPTS: usize = 2;
 
 /// The state before a block.
 pub(crate) struct Subtransaction {
@@ -82,25 +87,31 @@ impl Spi {
         };
         *self.base.requests.lock() = subtransaction.requests;
         *scope.constraints.lock() = subtransaction.constraints;
-        if let Some(handling) = &subtransaction.handling {
-            handling.undo();
-        }
         Ok(())
     }
 
     /// Rolls a subtransaction back, in order to handle an error.
-    pub(crate) async fn roll_back(&self, subtransaction: Subtransaction, error: &SqlError) -> SqlResult<()> {
+    pub(crate) async fn roll_back(
+        &self,
+        mut subtransaction: Subtransaction,
+        error: &SqlError,
+    ) -> SqlResult<()> {
         let (level, next_lock) = (self.level(), subtransaction.next_lock);
+        let handling = subtransaction.handling.take();
         self.undo(subtransaction).await?;
+        let kept = handling.map(|handling| handling.undo(has_ended_wait(error)));
+        let kept = kept.unwrap_or_default();
         let (run, held) = (&level.run, &level.run.transaction.held);
         run.note_caught(&self.base);
         // A statement that runs again needs its locks, or it could be outdated for ever. But the
         // other party of a deadlock needs them now.
         let is_restarting = (run.attempt > 0 || held.is_outdated()) && !self.locks_by_statement();
-        if run.is_repeated || is_restarting && !has_ended_wait(error) {
-            held.make_spare(next_lock);
+        let is_in_the_way = error.code == state::DEADLOCK_DETECTED
+            || has_ended_wait(error) && run.attempt < RELEASING_ATTEMPTS;
+        if run.is_repeated || is_restarting && !is_in_the_way {
+            held.make_spare(next_lock, &kept);
         } else {
-            held.release_undone(next_lock).await;
+            held.release_undone(next_lock, &kept).await;
         }
         Ok(())
     }

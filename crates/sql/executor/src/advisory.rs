@@ -28,7 +28,7 @@ use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::{KeyRange, LockWait};
 
-use self::handover::NO_SNAPSHOT;
+use self::handover::{Handover, NO_SNAPSHOT};
 pub use self::release::Releases;
 use self::session::{Record, UnrecordedLock};
 pub use self::session::{SessionLock, SessionLocks};
@@ -144,8 +144,13 @@ impl ExecutionContext {
         self.statement.advisory_calls.lock().made.push(call);
     }
 
-    fn snapshot_with_own_commits(&self) -> Option<u64> {
-        self.locking.snapshot.filter(|_| !self.locking.is_imported)
+    fn fresh_snapshot(&self) -> Option<u64> {
+        self.locking.snapshot.filter(|_| self.locking.is_fresh)
+    }
+
+    async fn finish_releases(&self, named: SessionLock, snapshot: u64) -> Handover {
+        let locks = &self.session.locks;
+        locks.releases.finish(named, locks.owner, snapshot).await
     }
 
     /// Releases the locks that an earlier attempt of the statement has taken and this one has not:
@@ -263,7 +268,7 @@ impl ExecutionContext {
     /// Awaits the releases of a lock on this node. Returns the timestamp up to which the snapshot
     /// has the work of its holders, unless it is known to be outdated.
     async fn seen_through(&self, named: SessionLock) -> Option<u64> {
-        let handover = self.session.locks.releases.finish(named, self.since()).await;
+        let handover = self.finish_releases(named, self.since()).await;
         self.locking.snapshot?;
         // After an error the grant decides. One that lasts is reported by the record.
         handover
@@ -313,7 +318,7 @@ impl ExecutionContext {
         } else {
             self.since()
         };
-        let handover = self.session.locks.releases.finish(named, snapshot).await;
+        let handover = self.finish_releases(named, snapshot).await;
         let (name, began, held) = (named.name, self.now(), &self.transaction.held);
         let (queued, mark) = (vec![named.at_owner()], held.mark());
         if waits {
@@ -384,11 +389,7 @@ impl ExecutionContext {
         if self.is_repeated {
             return Ok(false);
         }
-        let was_held = self
-            .session
-            .locks
-            .release(named, self.snapshot_with_own_commits())
-            .await?;
+        let was_held = self.session.locks.release(named, self.fresh_snapshot()).await?;
         if was_held {
             if !self.session.locks.has(named) {
                 let holder = self.session.locks.holder_key(named);
@@ -411,10 +412,7 @@ impl ExecutionContext {
 
     async fn advisory_unlock_all(&self) -> SqlResult<Datum> {
         if !self.repeats(AdvisoryCall::UnlockedAll) && !self.is_repeated {
-            self.session
-                .locks
-                .release_all(self.snapshot_with_own_commits())
-                .await?;
+            self.session.locks.release_all(self.fresh_snapshot()).await?;
             self.transaction.outdated_holders.take();
             self.note_call(AdvisoryCall::UnlockedAll);
         }

@@ -65,8 +65,8 @@ pub struct Locking {
     pub snapshot: Option<u64>,
     /// The same even then; 0 if the cluster version has no locks.
     pub since: u64,
-    /// Its snapshot is that of another transaction, so it may lack the commits of its session.
-    pub is_imported: bool,
+    /// Its snapshot was taken after it began.
+    pub is_fresh: bool,
     /// Its snapshot is its own.
     pub is_read_committed: bool,
     /// READ COMMITTED in a transaction block: it locks what it writes.

@@ -1,16 +1,17 @@
 //! Tells the releases that make a snapshot outdated from those that do not.
 //!
 //! Whoever is granted a lock must see, or fail for, all that its earlier holders have committed.
-//! Their work is not marked, so the writes that end their locks stand for it: a snapshot is outdated
-//! if one of these *traces* is newer. But a record may be deleted long after its holder's work:
+//! Their work is not marked, so the writes that end their locks stand for it: a snapshot is
+//! outdated if one of these *traces* is newer. But a record may be deleted long after its
+//! holder's work:
 //!
 //! ```text
 //! holder   work   unlock ─────────── the record is deleted
 //! next                     snapshot                          lock
 //! ```
 //!
-//! So a node remembers its own deletions, each with a snapshot that has the work. For snapshots from
-//! that one on, the deletion is *harmless*. Every other trace still counts.
+//! So a node remembers its own deletions, each with a snapshot that has the work. For snapshots
+//! from that one on, the deletion is *harmless*. Every other trace still counts.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +21,9 @@ use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::SqlResult;
+use meridian_types::mutation::{Rule, is_broken};
 
-use super::SessionLock;
+use super::session::{Owner, SessionLock};
 
 /// With so many deletions, a node forgets the older half.
 const MAX_DELETIONS: usize = 20_000;
@@ -39,6 +41,8 @@ pub(super) struct Deletion {
     pub(super) at: u64,
     /// This snapshot has the work of all who have had the record's key until then.
     pub(super) seen_from: u64,
+    /// The last of them, and its snapshot at the grant. That one lacks at most its own work.
+    pub(super) taken_in: (Owner, u64),
 }
 
 /// The last deletion by this node of each holder key.
@@ -55,8 +59,8 @@ impl Deletions {
         self.0.insert(holder, deletion);
     }
 
-    /// What they mean for a statement that takes a lock in this snapshot.
-    pub(super) fn handover(&self, named: SessionLock, snapshot: u64) -> Handover {
+    /// What they mean for a session that takes a lock in this snapshot.
+    pub(super) fn handover(&self, named: SessionLock, owner: Owner, snapshot: u64) -> Handover {
         let (start, end) = part_range(named.name, b'h', b't');
         let mut handover = Handover {
             named,
@@ -66,7 +70,8 @@ impl Deletions {
         };
         let newer = self.0.range(start..end).filter(|(_, known)| known.at > snapshot);
         for (holder, deletion) in newer {
-            if deletion.seen_from <= snapshot {
+            let is_own = deletion.taken_in == (owner, snapshot);
+            if is_own || deletion.seen_from <= snapshot || is_broken(Rule::AdvisoryHandover) {
                 handover.harmless.insert(holder.clone(), deletion.at);
             } else {
                 handover.is_outdated |= !named.is_shared || *holder == keys::advisory(named.name, b'h');

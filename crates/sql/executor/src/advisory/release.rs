@@ -59,7 +59,8 @@ pub(super) struct Release {
     pub(super) at_owners: Vec<AtOwner>,
     /// For each of them, a snapshot that has the work of its earlier holders.
     pub(super) seen_from: Vec<u64>,
-    /// A snapshot that has the commits of the session. Without one, that of the deletion serves.
+    /// That of the releasing statement, if it is its own. Otherwise that of the deletion serves: an
+    /// older one may lack what the client has done under the lock, even through other sessions.
     pub(super) snapshot: Option<u64>,
 }
 
@@ -97,8 +98,12 @@ impl Release {
             let snapshot = self.snapshot.unwrap_or(deleted.snapshot);
             let mut deletions = deletions.lock();
             for (position, holder) in deleted.holders {
-                let (at, seen_from) = (deleted.at, snapshot.max(seen_from[position]));
-                deletions.note(holder, Deletion { at, seen_from });
+                let deletion = Deletion {
+                    at: deleted.at,
+                    seen_from: snapshot.max(seen_from[position]),
+                    taken_in: (self.owner, seen_from[position]),
+                };
+                deletions.note(holder, deletion);
             }
         }
         Ok(())
@@ -150,10 +155,10 @@ impl Releases {
     }
 
     /// Awaits the releases of a lock, whatever their results. Then tells what those of this node
-    /// mean for a statement with this snapshot.
-    pub(super) async fn finish(&self, named: SessionLock, snapshot: u64) -> Handover {
+    /// mean for a session with this snapshot.
+    pub(super) async fn finish(&self, named: SessionLock, owner: Owner, snapshot: u64) -> Handover {
         join_all(self.completions(|release| release.names.contains(&named.name))).await;
-        self.deletions.lock().handover(named, snapshot)
+        self.deletions.lock().handover(named, owner, snapshot)
     }
 
     /// Starts the releases of sessions that have ended, and awaits these and all others.

@@ -108,7 +108,7 @@ pub struct SessionLocks {
     watcher: AtomicWaker,
     /// Of the next locker: each transaction has one, and each advisory lock of the session.
     next_scope: AtomicU64,
-    owner: Owner,
+    pub(super) owner: Owner,
     held: Seldom<BTreeMap<SessionLock, Held>>,
     warnings: Seldom<Vec<Notice>>,
     /// Those of all sessions of its database.
@@ -551,7 +551,7 @@ impl SessionLocks {
         }
     }
 
-    /// Releases a lock once. Returns whether the session had it. `snapshot`: one with its commits.
+    /// Releases a lock once. Returns whether the session had it. `snapshot`: a fresh one.
     pub(super) async fn release(&self, named: SessionLock, snapshot: Option<u64>) -> SqlResult<bool> {
         let released = {
             let mut held = self.held.lock();
@@ -571,7 +571,7 @@ impl SessionLocks {
         self.releases.start(release).await.map(|()| true)
     }
 
-    /// Releases all locks. `snapshot`: one with the commits of the session.
+    /// Releases all locks. `snapshot`: a fresh one.
     pub async fn release_all(&self, snapshot: Option<u64>) -> SqlResult<()> {
         let locks = self.held.take();
         if locks.is_empty() {

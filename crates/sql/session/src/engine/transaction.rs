@@ -290,7 +290,7 @@ impl Engine {
         run.locking = Locking {
             snapshot: open.locking_snapshot(),
             since: open.workspace.snapshot().unwrap_or_default(),
-            is_imported: open.begin.at.is_some(),
+            is_fresh: open.has_fresh_snapshot,
             is_read_committed: open.is_read_committed(),
             locks_writes: open.locks_writes(),
             packs_beyond: open.packs_beyond(),

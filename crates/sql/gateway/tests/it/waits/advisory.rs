@@ -326,7 +326,8 @@ async fn a_block_that_begins_during_a_release_can_lock_and_write() {
 #[tokio::test]
 async fn a_block_that_cannot_see_the_work_of_a_holder_commits_no_writes() {
     let mut sessions = Sessions::by_default().await;
-    let work = "UPDATE t SET n = n + 1 WHERE id = 1";
+    let work = "UPDATE t SET n = n + 1 WHERE id = 1; COMMIT";
+    let shared = "SELECT pg_advisory_lock_shared(1)";
     let release = "SELECT pg_advisory_unlock_all()";
     for taken in [
         "SELECT pg_advisory_lock(1)",
@@ -334,23 +335,17 @@ async fn a_block_that_cannot_see_the_work_of_a_holder_commits_no_writes() {
         "SAVEPOINT t; SELECT pg_advisory_lock(1); ROLLBACK TO t",
         "DO $$ BEGIN PERFORM pg_advisory_lock(1); RAISE 'undone'; EXCEPTION WHEN others THEN END $$",
     ] {
-        // In the last two, the block's own session releases the lock last, and has done no work.
-        for (held, other) in [
-            ("a: SELECT pg_advisory_lock(1)", "a"),
-            (
-                "a: SELECT pg_advisory_lock_shared(1)
-              c: SELECT pg_advisory_lock_shared(1)",
-                "a",
-            ),
-            (
-                "b: SELECT pg_advisory_lock_shared(1)
-              c: SELECT pg_advisory_lock_shared(1)",
-                "b",
-            ),
+        // With a shared lock, the block releases last. That is harmless, unlike the other's end.
+        for (other, held, own) in [
+            ("a", "SELECT pg_advisory_lock(1)", release),
+            ("a", shared, shared),
+            ("b", shared, shared),
+            ("b", "BEGIN; SELECT pg_advisory_xact_lock_shared(1)", shared),
         ] {
             let script = format!(
-                "{held}
+                "{other}: {held}
                  c: {NO_REPLAY}
+                 c: {own}
                  {other}: {work}
                  {other}: {release}
                  c: {release}
@@ -361,6 +356,19 @@ async fn a_block_that_cannot_see_the_work_of_a_holder_commits_no_writes() {
             sessions.run(&script).await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_release_in_an_old_block_stands_for_the_work_of_other_sessions() {
+    by_default(
+        "a: BEGIN; SELECT pg_advisory_lock(1)
+         c: BEGIN; SELECT pg_try_advisory_lock(1) => f
+         b: UPDATE t SET n = 11 WHERE id = 1
+         a: SELECT pg_advisory_unlock(1); COMMIT => t
+         c: SELECT pg_try_advisory_lock(1) => t
+         c: SELECT n FROM t WHERE id = 1 => 11",
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -128,6 +128,9 @@ struct State {
     spare: Range<usize>,
     /// The mark of the last statement that ran again.
     restart_mark: usize,
+    /// How many waits have reached `lock_timeout` since then, and in the attempt before.
+    timeouts: usize,
+    earlier_timeouts: usize,
     /// The locks that were sent without awaiting the grant, in their order (R23b). No savepoint is
     /// older than they are.
     unconfirmed: Vec<Lock>,
@@ -334,6 +337,9 @@ impl HeldLocks {
     pub fn restart_statement(&self, mark: usize) {
         let state = &mut *self.state.lock();
         state.restart_mark = mark;
+        // The count of a first attempt includes other statements.
+        let timeouts = std::mem::take(&mut state.timeouts);
+        state.earlier_timeouts = if state.spare.is_empty() { 0 } else { timeouts };
         let has_packed = state.bulk.iter().any(|bulk| bulk.has_grant_since(mark));
         state.spare = if has_packed { 0..0 } else { mark..state.next };
     }

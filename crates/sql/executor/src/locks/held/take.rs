@@ -4,6 +4,9 @@
 //! restarted statement, and unconfirmed ones that follow a refused one. A transaction never waits
 //! while it has such locks. It first tries all that it needs, and after a refusal releases whatever
 //! comes later (R23b).
+//!
+//! A statement that handles `lock_timeout` could so lose its spare locks in every attempt, and be
+//! outdated for ever. It keeps them in timed waits, until it has had as many timeouts as last time.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -50,11 +53,14 @@ impl State {
     }
 
     /// Forgets the locks out of turn. Returns them, and those of `later` that it does not rely on.
-    fn give_up(&mut self, later: &[Lock]) -> Vec<Lock> {
+    fn give_up(&mut self, later: &[Lock], waiting: Waiting) -> Vec<Lock> {
+        let is_timed = waiting.wait == LockWait::Patiently && waiting.timeout_ms > 0;
+        let keeps_spare = is_timed && self.timeouts < self.earlier_timeouts;
+        let spare = if keeps_spare { 0..0 } else { self.spare.clone() };
         let mut released = Vec::from_iter(std::mem::take(&mut self.ahead));
         released.retain(|lock| !self.held.contains_key(lock));
         self.held.retain(|held, hold| {
-            let ends = hold.is_out_of_turn(&self.spare);
+            let ends = hold.is_out_of_turn(&spare);
             released.extend(ends.then(|| held.clone()));
             !ends
         });
@@ -202,7 +208,7 @@ impl HeldLocks {
             if locks.is_empty() {
                 return Ok(grant);
             }
-            (state.locker.clone(), state.give_up(locks))
+            (state.locker.clone(), state.give_up(locks, waiting))
         };
         if let Some(locker) = locker {
             locker.unlock(released).await;
@@ -265,6 +271,7 @@ impl HeldLocks {
         };
         let Some(outcome) = outcome else {
             watch.blame(likeliest_key(locks));
+            self.state.lock().timeouts += usize::from(!is_own_limit);
             return Err(lock_timeout());
         };
         match outcome? {

@@ -364,6 +364,8 @@ async fn a_block_that_fails_to_lock_a_row_does_not_restart_for_ever() {
             COMMIT; END LOOP; END $$ => waits
         c: ROLLBACK TO gate
         a: SET statement_timeout = '20s'
+        a: DO $$ BEGIN SET LOCAL lock_timeout = '300ms'; UPDATE t SET n = 0 WHERE id = 2; \
+            EXCEPTION WHEN lock_not_available THEN UPDATE t SET n = -n WHERE id = 1; END $$
         a: DO $$ BEGIN UPDATE t SET n = -n WHERE id = 1; BEGIN SET LOCAL lock_timeout = '300ms'; \
             UPDATE t SET n = 0 WHERE id = 2; EXCEPTION WHEN lock_not_available THEN END; END $$
         a: BEGIN; DO $$ BEGIN PERFORM pg_sleep(0.3); PERFORM FROM t WHERE id = 1 FOR UPDATE; \

@@ -218,7 +218,10 @@ impl Mutation {
                 "SQL clients that swap names and drop columns, no faults",
                 sql::swapping_names,
             ),
-            Self::Rule(Rule::TokenId) => ("SQL clients with commit tokens, no faults", sql::asking_outcomes),
+            Self::Rule(Rule::TokenId | Rule::AdvisoryHandover) => (
+                "SQL clients with advisory locks and commit tokens, no faults",
+                sql::using_session_locks,
+            ),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
                 ("SQL clients with foreign keys, lost locks", sql::losing_parents)

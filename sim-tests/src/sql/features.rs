@@ -8,9 +8,11 @@
 //! | `roles` | an acknowledged revoke holds |
 //! | `slots` | a consumer that restarts sees every committed change, in order |
 //! | `session_locks` | two holders of a session advisory lock never overlap, unless one was closed |
+//! | `handovers`, beside `session_locks` | a holder sees the work of the last one, or fails |
 //! | `receipts`, beside `session_locks` | a commit token tells the outcome of all attempts |
 
 mod databases;
+mod handovers;
 mod receipts;
 mod renames;
 mod roles;
@@ -80,7 +82,8 @@ impl Feature {
             Self::Roles => until(process, Phase::Finish, roles::run(process)).await,
             Self::Slots => slots::run(process).await,
             Self::SessionLocks => {
-                let both = try_join(session_locks::run(process), receipts::run(process).map(Ok));
+                let others = join(handovers::run(process), receipts::run(process));
+                let both = try_join(session_locks::run(process), others.map(Ok));
                 until(process, Phase::Finish, both.map_ok(drop)).await
             }
         };

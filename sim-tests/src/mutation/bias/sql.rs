@@ -213,7 +213,7 @@ pub(super) fn swapping_names(plan: &mut Plan) {
     racing(plan, clients);
 }
 
-pub(super) fn asking_outcomes(plan: &mut Plan) {
+pub(super) fn using_session_locks(plan: &mut Plan) {
     let clients = SqlClients {
         feature: Some(Feature::SessionLocks),
         ..SqlClients::waiting(&[Work::Names])

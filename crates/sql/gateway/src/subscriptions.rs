@@ -24,8 +24,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
-/// How often a node looks for subscriptions that lack a worker, while any is enabled.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after an error, or after the end of a worker.
+const PAUSE: Duration = Duration::from_secs(1);
 const MIN_KEY_BYTES: usize = 32;
 
 /// Starts workers for ever. They end when this is dropped.
@@ -35,19 +35,18 @@ pub(crate) async fn supervise(engines: &Engines, scheduler: &Arc<Scheduler>) {
     let workers = Mutex::new(BTreeMap::<Oid, JoinSet<()>>::new());
     let start_workers = || {
         async {
-            // Also after an error: the lease of a dead worker ends without an event.
             let due = engines.due_subscriptions().await;
-            if !matches!(due, Ok(None)) {
-                job.run_within(INTERVAL);
-            }
             let mut workers = workers.lock();
             workers.retain(|_, worker| worker.try_join_next().is_none());
-            for DueSubscription { oid, name, work } in due?.unwrap_or_default() {
+            for DueSubscription { oid, name, work } in due.inspect_err(|_| job.run_within(PAUSE))? {
                 workers.entry(oid).or_insert_with(|| {
                     let worker = engines.jobs().add(Kind::SubscriptionWorker, Some(&name));
-                    let scheduler = scheduler.clone();
+                    let (scheduler, job) = (scheduler.clone(), job.clone());
                     let work = async move { scheduler.spawn(work.in_current_span().boxed()).await };
-                    JoinSet::from_iter([async move { worker.run(work.boxed()).await }])
+                    JoinSet::from_iter([async move {
+                        worker.run(work.boxed()).await;
+                        job.run_within(PAUSE);
+                    }])
                 });
             }
             Ok(())

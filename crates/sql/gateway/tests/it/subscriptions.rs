@@ -281,7 +281,7 @@ async fn run(engine: &Arc<Engine>, text: &str) {
 
 async fn worker(engine: Arc<Engine>) -> Option<JoinHandle<SqlResult<()>>> {
     let engines = Engines::new(engine);
-    let due = engines.due_subscriptions().await.unwrap().unwrap().pop();
+    let due = engines.due_subscriptions().await.unwrap().pop();
     due.map(|due| tokio::spawn(due.work))
 }
 
@@ -345,7 +345,7 @@ async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
     let own = engine_with(cluster, "one", Arc::new(move || shown.load(SeqCst) * 60_000_000));
     run(&own, &publisher.subscription("copy_data")).await;
     let node = Engines::new(own);
-    let mut work = node.due_subscriptions().await.unwrap().unwrap().remove(0).work;
+    let mut work = node.due_subscriptions().await.unwrap().remove(0).work;
     // The worker stands still after its copy.
     tokio::select! {
         ended = &mut work => panic!("{ended:?}"),
@@ -353,7 +353,7 @@ async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
     }
     let is_due = async |minute| {
         let other = Engines::new(engine(cluster, "one", minute));
-        !other.due_subscriptions().await.unwrap().unwrap().is_empty()
+        !other.due_subscriptions().await.unwrap().is_empty()
     };
     minute.store(1, SeqCst);
     node.renew_liveness().await.unwrap();
@@ -361,6 +361,51 @@ async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
     drop(work);
     node.renew_liveness().await.unwrap();
     assert!(is_due(1).await);
+}
+
+#[tokio::test]
+async fn keepalives_without_news_are_stored_twice_a_minute() {
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let publisher = Publisher::start().await;
+    let client = server.connect().await;
+    rows(&client, TABLES).await;
+    let second = Arc::new(AtomicI64::new(0));
+    let shown = second.clone();
+    let clock = Arc::new(move || shown.load(SeqCst) * 1_000_000);
+    let own = engine_with(&server.cluster, "one", clock);
+    run(&own, &publisher.subscription("copy_data = false")).await;
+    let node = Engines::new(own);
+    let work = tokio::spawn(node.due_subscriptions().await.unwrap().remove(0).work);
+    let stored = "SELECT extract(epoch FROM last_msg_receipt_time - '2000-01-01Z')::int
+        FROM pg_stat_subscription";
+    publisher.keepalive(LATER);
+    eventually(&client, stored, "0").await;
+    for (now, lsn, expected) in [(20, LATER, "0"), (30, LATER, "30"), (31, LATER + 1, "31")] {
+        second.store(now, SeqCst);
+        node.renew_liveness().await.unwrap();
+        publisher.keepalive(lsn);
+        publisher.answer_pings(2, lsn).await;
+        eventually(&client, stored, expected).await;
+    }
+    work.abort();
+}
+
+#[tokio::test]
+async fn the_job_that_starts_workers_waits_for_the_expiry_of_their_claims() {
+    let publisher = Publisher::start().await;
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, TABLES).await;
+    rows(&client, &publisher.subscription("copy_data = false")).await;
+    publisher.answer_pings(1, LATER).await;
+    let runs = async || {
+        let query = "SELECT runs FROM meridian.jobs WHERE job = 'subscriptions'";
+        answer(&client, query).await.parse::<u64>().unwrap()
+    };
+    let before = runs().await;
+    publisher.answer_pings(6, LATER).await;
+    let count = runs().await - before;
+    assert!(count <= 3, "{count} runs");
 }
 
 #[tokio::test]

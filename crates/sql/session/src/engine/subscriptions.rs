@@ -31,18 +31,23 @@ mod stream;
 mod worker;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
-use meridian_sql_ir::liveness::is_vacant;
+use meridian_sql_ir::liveness::{JobRecord, Runner};
 use meridian_sql_ir::records::{encode, load_range, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
+use meridian_sql_jobs::Kind;
 use meridian_sql_publisher::Subscriber;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::{Engine, Engines};
+
+/// How soon the job looks again at a subscription whose worker is yet to claim it.
+const RECHECK_MICROS: i64 = 1_000_000;
 
 /// An enabled subscription without a worker.
 pub struct DueSubscription {
@@ -56,15 +61,15 @@ pub struct DueSubscription {
 }
 
 impl Engines {
-    /// The subscriptions that need a worker. `None`: none is enabled. To be called every
-    /// second while there are some.
-    pub fn due_subscriptions(&self) -> BoxFuture<'_, SqlResult<Option<Vec<DueSubscription>>>> {
+    /// The subscriptions that need a worker. The death of a node is no event, so this schedules the
+    /// job `subscriptions` for when the first claim may expire.
+    pub fn due_subscriptions(&self) -> BoxFuture<'_, SqlResult<Vec<DueSubscription>>> {
         Box::pin(async move {
             let (first, mut due) = (&self.first, Vec::new());
             let txn = first.store.begin(Begin::default()).await?;
             let all: Vec<Subscription> = load_range(&*txn, keys::subscriptions(None)).await?;
             let mut has_written = forget_dropped(&*txn, &all).await?;
-            let has_any = all.iter().any(|subscription| subscription.is_enabled);
+            let job = self.jobs().of_node(Kind::Subscriptions);
             for mut subscription in all {
                 if !subscription.is_enabled {
                     continue;
@@ -77,7 +82,11 @@ impl Engines {
                     continue;
                 }
                 let status = Status::load(&*txn, subscription.oid).await?;
-                if is_vacant(&*txn, &status, (first.clock)()).await? {
+                let expiry = status.stamp().expiry(&*txn, Runner::TERM_MICROS).await?;
+                let left = expiry.saturating_sub((first.clock)());
+                let delay = left.clamp(RECHECK_MICROS, Runner::TERM_MICROS);
+                job.run_within(Duration::from_micros(delay.unsigned_abs()));
+                if left <= 0 {
                     due.push(subscription);
                 }
             }
@@ -103,7 +112,7 @@ impl Engines {
                     name: subscription.name,
                 })
             };
-            Ok(has_any.then(|| due.into_iter().filter_map(with_work).collect::<Vec<_>>()))
+            Ok(due.into_iter().filter_map(with_work).collect())
         })
     }
 }

@@ -20,6 +20,8 @@ pub struct Publisher {
     stream: watch::Sender<Vec<u8>>,
     /// The highest position that a subscriber has confirmed.
     pub confirmed: AtomicU64,
+    /// Changes when a subscriber asks for a keepalive, which it does every second.
+    pings: watch::Sender<()>,
     commands: Mutex<Vec<String>>,
 }
 
@@ -60,6 +62,7 @@ impl Publisher {
             port: listener.local_addr().unwrap().port(),
             stream: watch::Sender::new(message(b'W', &[0; 3])),
             confirmed: AtomicU64::new(0),
+            pings: watch::Sender::new(()),
             commands: Mutex::default(),
         });
         let serving = publisher.clone();
@@ -100,6 +103,15 @@ impl Publisher {
 
     pub fn keepalive(&self, lsn: u64) {
         self.send(&[&b"k"[..], &lsn.to_be_bytes(), &[0; 9]].concat());
+    }
+
+    /// Answers so many further requests for a keepalive.
+    pub async fn answer_pings(&self, count: usize, lsn: u64) {
+        let mut pings = self.pings.subscribe();
+        for _ in 0..count {
+            pings.changed().await.unwrap();
+            self.keepalive(lsn);
+        }
     }
 
     fn output(&self, lsn: u64, parts: &[&[u8]]) {
@@ -200,6 +212,9 @@ impl Publisher {
             {
                 let flushed = u64::from_be_bytes(status[9..17].try_into().unwrap());
                 self.confirmed.fetch_max(flushed, SeqCst);
+                if status.ends_with(&[1]) {
+                    self.pings.send_replace(());
+                }
             }
         };
         tokio::join!(sending, receiving);

@@ -28,6 +28,8 @@ use crate::engine::client::EngineSession;
 
 /// How often at most the position is committed while nothing is published.
 const IDLE_MICROS: i64 = 500_000;
+/// How often the status shows a keepalive without news, as in PostgreSQL. Each costs a commit.
+const KEEPALIVE_MICROS: i64 = 30_000_000;
 
 struct Stream<'a> {
     worker: &'a Worker,
@@ -125,9 +127,13 @@ impl Stream<'_> {
     async fn take(&mut self, received: Received, bytes: usize) -> SqlResult<()> {
         let (worker, Received { lsn, time, message }) = (self.worker, received);
         {
-            let mut status = worker.status.lock();
-            status.received = status.received.max(lsn);
-            status.message_times = Some((time, worker.now()));
+            let (now, mut status) = (worker.now(), worker.status.lock());
+            let is_recent = |(_, shown): (i64, i64)| now.saturating_sub(shown) < KEEPALIVE_MICROS;
+            let has_news = lsn > status.received || !matches!(message, Message::Keepalive);
+            if has_news || !status.message_times.is_some_and(is_recent) {
+                status.received = status.received.max(lsn);
+                status.message_times = Some((time, now));
+            }
         }
         match (message, self.current) {
             (Message::Keepalive, None) if !self.has_complete => {

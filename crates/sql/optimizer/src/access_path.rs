@@ -109,7 +109,18 @@ pub(crate) fn choose(estimator: &Estimator<'_>, request: &Request<'_>) -> Path {
     if best.ordered == 0 {
         best.rank += estimator.penalty("enable_seqscan");
     }
-    for path in planner.paths() {
+    let paths = planner.paths();
+    // The rows that a partial index leaves out may all come first, as the finished jobs of a queue
+    // do. So a LIMIT is no reason to prefer the table to such an index in the same order.
+    let is_ordered_partial = |path: &Path| {
+        let mut indexes = estimator.indexes(request.scan).iter();
+        path.ordered >= best.ordered.max(1)
+            && indexes.any(|index| index.position == path.scan.index && index.predicate.is_some())
+    };
+    if paths.iter().any(is_ordered_partial) {
+        best.rank = best.rank.max(cost::ROUND_TRIP + best.work);
+    }
+    for path in paths {
         best = cheaper(best, planner.ranked(path, rows));
     }
     if best.rank > 2.0 * cost::ROUND_TRIP {

@@ -88,6 +88,18 @@ async fn a_pushed_filter_is_evaluated_only_until_the_reader_has_its_rows() {
 }
 
 #[tokio::test]
+async fn a_partial_index_finds_the_head_of_a_queue_behind_its_finished_rows() {
+    let (_server, client) = open().await;
+    let backlog = "UPDATE t SET state = CASE WHEN id > 3000 THEN 'new' ELSE 'done' END::state;
+        CREATE INDEX ON t (id) WHERE state = 'new'; ANALYZE t";
+    rows(&client, backlog).await;
+    let head = "SELECT name FROM t WHERE state = 'new' ORDER BY id LIMIT 1";
+    for query in [head, &format!("{head} FOR UPDATE SKIP LOCKED")] {
+        check(&client, query, "3001.", 1..=ROWS / 10).await;
+    }
+}
+
+#[tokio::test]
 async fn a_strict_call_with_a_null_parameter_reads_nothing() {
     let (_server, client) = open().await;
     let function = "CREATE FUNCTION has(j jsonb, k text) RETURNS bool STRICT STABLE LANGUAGE plpgsql

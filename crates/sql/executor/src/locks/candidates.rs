@@ -3,8 +3,6 @@
 //! The query computes all its rows at once, and its locking clause notes their keys. If the clause
 //! is *deferred*, it locks nothing, and the reader locks each row before it returns it.
 
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +10,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::Demand;
@@ -33,9 +30,7 @@ pub struct Candidates {
     /// For each row, the primary keys of its locked tables.
     keys: Vec<Row>,
     is_deferred: bool,
-    /// Those of `keys`, if it is deferred. A recheck finds a row by its keys alone.
-    hashes: BTreeSet<u64>,
-    /// The keys of further rows did not fit, or a join has repeated those of a deferred one.
+    /// The keys of further rows did not fit.
     is_cut: bool,
     held: Held,
 }
@@ -54,14 +49,6 @@ fn clause_of(mut plan: &Plan) -> Option<(&Plan, &[RowLock])> {
     }
 }
 
-fn hash_of(key: &Row) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    for value in key {
-        order::hash(value, &mut hasher);
-    }
-    hasher.finish()
-}
-
 impl Candidates {
     fn new(input: &Plan, locks: &[RowLock], is_deferred: bool, held: Held) -> Self {
         let mut locks = locks.to_vec();
@@ -73,7 +60,6 @@ impl Candidates {
             locks,
             keys: Vec::new(),
             is_deferred,
-            hashes: BTreeSet::new(),
             is_cut: false,
             held,
         }
@@ -83,8 +69,7 @@ impl Candidates {
         for key in keys {
             self.is_cut = self.is_cut
                 || self.held.bytes() > MAX_BYTES
-                || self.is_deferred && !self.hashes.insert(hash_of(&key))
-                || self.held.add_row(&key, size::slot::<(Row, u64)>()).is_err();
+                || self.held.add_row(&key, size::slot::<Row>()).is_err();
             if !self.is_cut {
                 self.keys.push(key);
             }

@@ -35,6 +35,7 @@ pub(super) use self::routine::DefinerCall;
 pub(super) use self::rows::CountedRows;
 use self::rows::{CursorRows, Keeping, Source};
 use super::locked_rows::{Changes, LockedRows};
+use super::plans::Properties;
 use super::portal::OpenPortal;
 use super::replay::NoReplay;
 
@@ -175,6 +176,25 @@ impl Cursors {
             let what = format!("cursor \"{name}\" does not exist");
             SqlError::new(state::INVALID_CURSOR_NAME, what)
         })
+    }
+
+    /// Whether a statement may wait for locks, also because its routines fetch. A cursor with
+    /// effects must not run before its own FETCH.
+    pub(super) fn may_lock(&self, properties: &Properties) -> bool {
+        let defers = |cursor: &Cursor| {
+            cursor
+                .query
+                .locked
+                .as_deref()
+                .is_some_and(LockedRows::is_deferred)
+        };
+        properties.locks
+            || properties.may_fetch
+                && properties
+                    .cursor
+                    .as_ref()
+                    .is_none_or(|cursor| !cursor.has_effects)
+                && self.lock().open.values().any(defers)
     }
 
     pub(super) fn forbid_replay(&self, reason: NoReplay) {

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
-use meridian_sql_ir::catalog::{Catalog, Table};
+use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_ir::store::Transaction;
@@ -83,27 +83,41 @@ impl Changes {
 /// The locking clause at the top of a query.
 fn clause_of(plan: &mut Plan) -> Option<&mut Plan> {
     match plan {
-        Plan::Project(input, _) | Plan::With(_, input) => clause_of(input),
+        Plan::Project(input, _) => clause_of(input),
         Plan::Lock(..) => Some(plan),
         _ => None,
     }
 }
 
-/// A copy of a query for its rechecks, if its locking clause can be deferred. It cannot if a row
-/// that is never locked would have effects, or if a skipped one would count against a LIMIT.
-pub(super) fn query_to_recheck(query: &mut Query) -> Option<Arc<Query>> {
-    if !matches!(clause_of(&mut query.plan)?, Plan::Lock(input, _) if !matches!(**input, Plan::Limit(..))) {
-        return None;
+/// The table of a plan that only filters, sorts and extends its rows.
+fn table_of(mut plan: &mut Plan) -> Option<&mut Arc<Table>> {
+    loop {
+        plan = match plan {
+            Plan::Project(input, _)
+            | Plan::Filter(input, _)
+            | Plan::Sort(input, _)
+            | Plan::Barrier(input) => input,
+            Plan::Scan(table, _) => return Some(table),
+            _ => return None,
+        };
     }
-    let (mut clauses, mut has_effects) = (0, false);
+}
+
+/// A copy of a query for its rechecks, if its locking clause can be deferred. Each result must
+/// depend on its locked row alone, since a recheck would see later writes to any other. And a row
+/// that is never locked must have no effects.
+pub(super) fn query_to_recheck(query: &mut Query) -> Option<Arc<Query>> {
+    let Plan::Lock(input, _) = clause_of(&mut query.plan)? else {
+        return None;
+    };
+    table_of(input)?;
+    let mut is_pure = true;
     query.plan.visit(&mut |operator| {
-        clauses += usize::from(matches!(operator, Plan::Lock(..)));
-        has_effects |= matches!(operator, Plan::Modify(_));
+        operator.exprs(&mut |expr| {
+            is_pure &= !expr.can_wait() && !expr.any(&mut |node| node.is_volatile_node());
+        });
     });
-    query
-        .plan
-        .visit_exprs(&mut |node| has_effects |= node.is_volatile_node());
-    (clauses == 1 && !has_effects).then(|| Arc::new(query.clone()))
+    is_pure.then(|| Arc::new(query.clone()))
 }
 
 impl LockedRows {
@@ -136,9 +150,14 @@ impl LockedRows {
         Ok((rows, locked.map(Arc::new)))
     }
 
+    /// Whether the query has left its locks to the fetches.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.recheck.is_some()
+    }
+
     /// Whether a claim in this transaction takes locks.
     pub(super) fn is_deferred_in(&self, workspace: &Arc<Workspace>) -> bool {
-        self.recheck.is_some() && self.belongs_to(workspace)
+        self.is_deferred() && self.belongs_to(workspace)
     }
 
     /// It does not after a replay, or once a procedure has ended its transaction.
@@ -160,7 +179,7 @@ impl LockedRows {
         if !self.candidates.always_waits() {
             return self.lock_tables(frame).await;
         }
-        if self.recheck.is_some() && (passed == 0 || passed.is_power_of_two()) {
+        if self.is_deferred() && (passed == 0 || passed.is_power_of_two()) {
             let ahead = passed.max(1);
             self.candidates
                 .lock(&frame.run, passed, ahead, &frame.env)
@@ -249,22 +268,17 @@ impl Recheck {
 
     /// What the query now returns in place of one candidate.
     async fn row(&self, fetching: &Frame, candidates: &Candidates, number: usize) -> SqlResult<Option<Row>> {
-        let mut is_readable = true;
-        self.query.plan.visit(&mut |operator| {
-            if let Plan::Scan(table, _) = operator {
-                is_readable &= is_stored_alike(table, &fetching.env.catalog);
-            }
-        });
-        if !is_readable {
-            let cause = "A table that the query reads has been altered since its first row.";
-            return Err(Refusal::Outdated.error().detail(cause));
-        }
         let Some(key) = candidates.keys().get(number) else {
             return Err(SqlError::internal("a candidate has no key"));
         };
+        // The row may name what is newer than the query, such as a label of an enum.
+        let env = Env {
+            catalog: fetching.env.catalog.clone(),
+            ..Env::clone(&self.env)
+        };
         let frame = Frame {
             run: Arc::new(fetching.run.nested()),
-            env: self.env.clone(),
+            env: Arc::new(env),
             search_path: self.search_path.clone(),
             ..fetching.clone()
         };
@@ -277,8 +291,17 @@ impl Recheck {
     fn query_for(&self, key: &Row, frame: &Frame) -> SqlResult<Query> {
         let mut query = Query::clone(&self.query);
         if let Some(clause) = clause_of(&mut query.plan)
-            && let Plan::Lock(input, locks) = clause.take()
+            && let Plan::Lock(mut input, locks) = clause.take()
+            && let Some(table) = table_of(&mut input)
         {
+            // Others may have rebuilt an index, and a portal stops no change of its transaction.
+            let now = frame.env.catalog.table(table.oid);
+            let cause = "The table of the query has been altered since its first row.";
+            let now = now.filter(|now| is_stored_alike(table, now));
+            *table = Arc::new(
+                now.ok_or_else(|| Refusal::Outdated.error().detail(cause))?
+                    .clone(),
+            );
             let mut binder = frame.binder("");
             let columns = locks.into_iter().flat_map(|lock| lock.key);
             let conditions = columns.zip(key).map(|(column, value)| {
@@ -291,13 +314,10 @@ impl Recheck {
     }
 }
 
-/// Whether a plan for an earlier definition of a table still finds its rows. Readers lock no table.
-fn is_stored_alike(table: &Table, catalog: &Catalog) -> bool {
-    catalog.table(table.oid).is_some_and(|now| {
-        let mut indexes = table.indexes.iter();
-        now.storage == table.storage
-            && indexes.all(|index| now.indexes.iter().any(|kept| kept.id == index.id))
-    })
+/// Whether two definitions of a table have the same rows and columns.
+fn is_stored_alike(one: &Table, other: &Table) -> bool {
+    let shape = |column: &Column| (column.id, column.ty);
+    one.storage == other.storage && one.columns.iter().map(shape).eq(other.columns.iter().map(shape))
 }
 
 impl EngineSession {
@@ -308,7 +328,7 @@ impl EngineSession {
         part: (usize, usize),
     ) -> SqlResult<Changes> {
         // SKIP LOCKED would also skip the rows that have changed since an old snapshot.
-        if locked.recheck.is_some() && locked.candidates.skips() && self.is_read_committed() {
+        if locked.is_deferred() && locked.candidates.skips() && self.is_read_committed() {
             self.refresh().await?;
         }
         let open = self.open.as_ref().ok_or_else(no_transaction)?;

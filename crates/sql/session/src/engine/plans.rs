@@ -98,6 +98,8 @@ pub(super) struct Properties {
     pub(super) writes: bool,
     /// Whether it may wait for locks before it returns its first row.
     pub(super) locks: bool,
+    /// Whether it calls a routine that cannot write, but may fetch from a cursor that locks.
+    pub(super) may_fetch: bool,
     /// Its name if it changes or locks rows of a table that is not temporary.
     pub(super) permanent_write: Option<&'static str>,
     pub(super) cursor: Option<CursorPlan>,
@@ -209,24 +211,21 @@ impl Properties {
                 implied_reads.push(table.storage);
             }
         });
-        let (mut is_foreseeable, mut may_commit) = (true, false);
+        let (mut is_foreseeable, mut may_commit, mut may_fetch) = (true, false, false);
         plan.visit_exprs(&mut |node| {
             is_foreseeable &= super::group::is_foreseeable(node);
             may_commit |= matches!(&node.kind, Kind::Routine { callee, .. } if can_commit(&callee.routine));
             bytes += NODE_BYTES + node.as_constant().map_or(0, size::heap);
             may_have_effects |= node.is_volatile_node() || matches!(node.kind, Kind::Routine { .. });
             uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
-            locks |= match &node.kind {
-                Kind::Call { function, .. } => is_lock_function(function),
-                // Even a STABLE routine may fetch from a cursor that locks.
-                Kind::Routine { args, .. } => args.iter().any(|arg| arg.ty.oid == Oid::REFCURSOR),
-                _ => false,
-            };
+            locks |= matches!(&node.kind, Kind::Call { function, .. } if is_lock_function(function));
+            may_fetch |= matches!(node.kind, Kind::Routine { .. }) && !node.is_volatile_node();
         });
         Self {
             command,
             writes,
             locks,
+            may_fetch,
             permanent_write,
             cursor: None,
             recheck: None,

@@ -260,7 +260,7 @@ impl EngineSession {
             if self.block.group.is_running() && !is_plain(&plan) {
                 self.end_group().await;
             }
-            if !plan.properties.writes && !plan.properties.locks {
+            if !plan.properties.writes && !self.cursors.may_lock(&plan.properties) {
                 let outcome = frame.start(&plan).await?;
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
                 return Ok((plan, execution));
@@ -381,6 +381,8 @@ impl EngineSession {
     /// For a query that locks and is read in parts: how many rows the client wants with it.
     fn first_part(&self, plan: &StatementPlan, body: Plannable<'_>) -> Option<usize> {
         let first = match (body, &plan.properties.cursor) {
+            // Only its routines lock, by their fetches. It can restart until it has all its rows.
+            (Plannable::Dml(_) | Plannable::Cursor(_), _) if !plan.properties.locks => 0,
             (Plannable::Cursor(declare), Some(cursor)) if !declare.hold && !cursor.is_scrollable => 0,
             (Plannable::Dml(_), _) if self.row_limit > 0 && self.depth == 0 => self.row_limit,
             _ => return None,

@@ -50,14 +50,51 @@ async fn a_fetch_rechecks_a_row_that_another_has_changed() {
 }
 
 #[tokio::test]
-async fn a_recheck_joins_the_row_again() {
+async fn a_row_does_not_depend_on_later_writes_to_other_tables() {
+    let has_child = "CREATE FUNCTION has_child(i int) RETURNS bool STABLE LANGUAGE plpgsql \
+        AS $$ BEGIN RETURN EXISTS (SELECT FROM child WHERE parent = i); END $$";
+    for rows in [
+        "t JOIN child ON parent = t.id",
+        "t WHERE id IN (SELECT parent FROM child)",
+        "t WHERE has_child(id)",
+    ] {
+        let script = format!(
+            "
+            a: {has_child}; INSERT INTO child VALUES (1, 1)
+            b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+            a: BEGIN; DECLARE k CURSOR FOR SELECT n FROM {rows} FOR UPDATE OF t; DELETE FROM child; FETCH ALL k => waits
+            b: COMMIT
+            a resumes => 100
+            a: COMMIT"
+        );
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_recheck_knows_new_labels() {
     read_committed(
         "
-        a: INSERT INTO child VALUES (1, 1), (2, 2), (3, 3)
-        a: BEGIN; DECLARE k CURSOR FOR SELECT n + c.id FROM t JOIN child c ON parent = t.id ORDER BY c.id FOR NO KEY UPDATE OF t
-        a: FETCH k => 11
-        b: UPDATE t SET n = 200 WHERE id = 2; DELETE FROM child WHERE id = 3
-        a: FETCH ALL k => 202 33
+        a: CREATE TYPE e AS ENUM ('old'); ALTER TABLE t ADD v e DEFAULT 'old'
+        a: BEGIN; DECLARE k CURSOR FOR SELECT v FROM t WHERE n = 20 FOR UPDATE
+        b: ALTER TYPE e ADD VALUE 'new'
+        b: UPDATE t SET v = 'new'
+        a: FETCH k => new
+        a: COMMIT",
+    )
+    .await;
+}
+
+/// In PostgreSQL, REINDEX waits for the cursor.
+#[tokio::test]
+async fn a_recheck_outlasts_the_index_of_its_query() {
+    by_default(
+        "
+        a: CREATE UNIQUE INDEX i ON t (n); SET meridian.read_committed = on
+        a: BEGIN; DECLARE k CURSOR FOR SELECT u FROM t WHERE n = 20 FOR UPDATE
+        b: REINDEX TABLE t
+        b: UPDATE t SET u = 22 WHERE id = 2
+        a: FETCH k => 22
         a: COMMIT",
     )
     .await;
@@ -153,8 +190,8 @@ async fn a_loop_of_a_procedure_stops_locking_at_its_exit() {
 
 #[tokio::test]
 async fn a_fetch_that_waits_in_a_procedure_or_a_stable_function_gets_the_new_row() {
-    let next = "CREATE FUNCTION next(k refcursor) RETURNS int STABLE LANGUAGE plpgsql \
-        AS $$ DECLARE x int; BEGIN FETCH k INTO x; RETURN x; END $$";
+    let next = "CREATE FUNCTION next() RETURNS int STABLE LANGUAGE plpgsql \
+        AS $$ DECLARE k refcursor := 'k'; x int; BEGIN FETCH k INTO x; RETURN x; END $$";
     let script = format!(
         "
         a: {OPEN}; {next}
@@ -163,10 +200,15 @@ async fn a_fetch_that_waits_in_a_procedure_or_a_stable_function_gets_the_new_row
         b: COMMIT
         a resumes
         b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 2
-        a: BEGIN; SELECT next(opened('k')) => 10
-        a: SELECT next('k') => waits
+        a: DO $$ BEGIN COMMIT; PERFORM opened('k'); PERFORM next(); ASSERT next() = 202; END $$ => waits
         b: COMMIT
-        a resumes => 202
+        a resumes
+        b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 2
+        a: BEGIN; SELECT opened('k') => k
+        a: SELECT next() => 10
+        a: SELECT next() => waits
+        b: COMMIT
+        a resumes => 203
         a: COMMIT"
     );
     read_committed(&script).await;

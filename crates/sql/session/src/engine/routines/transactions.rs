@@ -150,7 +150,7 @@ impl Spi {
         let StatementPlan { plan, properties, .. } = planned;
         let is_exempt = || properties.may_commit || blind_insert(plan).is_some();
         self.locks_by_statement()
-            && (properties.writes || properties.locks)
+            && (properties.writes || self.level().host.cursors.may_lock(properties))
             && (self.is_in_subtransaction() || !is_exempt())
     }
 

@@ -315,7 +315,10 @@ impl Ddl<'_> {
             Role::CurrentUser => Ok(self.context.user.clone()),
             Role::SessionUser => Ok(self.context.session_user().to_owned()),
             Role::Public => Err(SqlError::undefined_object("role", "public")),
-            Role::Named(name) => existing_role(self.context, &name.value),
+            Role::Named(name) => {
+                self.note_role(&name.value);
+                existing_role(self.context, &name.value)
+            }
         }
     }
 }

@@ -177,6 +177,9 @@ impl<'a> Ddl<'a> {
             tag: command,
             ..Self::new(frame, numbers, &statement.text, frame.env().catalog.clone())
         };
+        if ddl.context.user != ddl.context.login_user() {
+            ddl.note_role(&ddl.context.user);
+        }
         // After a rename, the name could mean another relation on the search path.
         let named = ddl.named_locks(tree);
         let queried = ddl.run.transaction.locks.queried_objects();

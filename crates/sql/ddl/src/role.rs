@@ -59,8 +59,13 @@ impl<'a> Ddl<'a> {
         }
         self.notices.append(&mut edit.notices);
         self.note_consulted(record.key());
+        // After waiting for another drop, it has nothing left to do.
+        let may_skip = matches!(statement, RoleStatement::Drop { if_exists: true, .. });
         for name in &edit.sought {
             self.note_consulted(keys::role_lock(name));
+            if !may_skip || self.run.is_repeated {
+                self.note_role(name);
+            }
         }
         if edit.roles.all().eq(before.all()) {
             return Ok(());
@@ -98,6 +103,17 @@ impl<'a> Ddl<'a> {
         self.roles = Some(Arc::new(after.edited_from(committed)).as_of(applied));
         self.has_changed_database = true;
         Ok(())
+    }
+
+    /// Notes that the statement means the present holder of a name, unless that is the
+    /// transaction's own. The session refuses to run it again for another.
+    pub(super) fn note_role(&self, name: &str) {
+        let roles = &self.context.roles;
+        let known = roles.committed().unwrap_or(roles);
+        if known.exists(name) || !roles.exists(name) {
+            let mut named = self.run.transaction.named_roles.lock();
+            named.entry(name.to_owned()).or_insert(known.last_removal());
+        }
     }
 
     /// The first change of roles makes `current` the transaction's own, so its commit would miss
@@ -155,10 +171,11 @@ impl<'a> Ddl<'a> {
     }
 
     /// The roles of the transaction. After its own changes, a replay may have made others of them
-    /// than the context has.
+    /// than the context has. The context also lacks the removals since the transaction began.
     pub(super) async fn current_roles(&self) -> SqlResult<Arc<Roles>> {
-        if self.context.roles.committed().is_none() {
-            return Ok(self.context.roles.clone());
+        let known = &self.context.roles;
+        if known.committed().is_none() && applied_removals(&*self.run.txn).await? <= known.last_removal() {
+            return Ok(known.clone());
         }
         let (record, stored) = self.role_record().await?;
         record.decode(stored).map(Arc::new)

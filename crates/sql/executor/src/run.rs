@@ -109,6 +109,9 @@ pub struct TransactionScope {
     pub outdated_holders: Seldom<BTreeSet<Bytes>>,
     /// The users with whose rights it has changed roles.
     pub role_authors: Mutex<BTreeSet<String>>,
+    /// The names by which its last statement, or a whole replay, has meant roles. Each has the time
+    /// of the last removal that was known then, so a later one has ended that meaning.
+    pub named_roles: Mutex<BTreeMap<String, u64>>,
     /// What it has assumed in place of the grants that it has not awaited.
     pub premises: Mutex<Premises>,
     /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
@@ -141,6 +144,7 @@ impl TransactionScope {
             consulted: Mutex::default(),
             outdated_holders: Seldom::default(),
             role_authors: Mutex::default(),
+            named_roles: Mutex::default(),
             pending_sequences: PendingSequences::default(),
             deferred: Seldom::default(),
             constraints: Mutex::default(),

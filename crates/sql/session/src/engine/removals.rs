@@ -138,7 +138,7 @@ impl Removals {
 
     /// Comes before the commit of a transaction that has stored names of users or roles: it commits
     /// before their removal is applied, or not at all. `database`: the number of its database.
-    /// `is_stored`: whether it has stored a descriptor with this name.
+    /// `is_stored`: whether it has changed a descriptor with this name.
     /// `committed`: its snapshot without its own changes of the roles.
     pub(super) async fn check(
         txn: &dyn Transaction,
@@ -164,7 +164,8 @@ impl Removals {
             record.learn(committed.get(vec![record.key()], false).await?.pop().flatten())?;
         }
         let roles = context.directory.0.roles();
-        let databases = Database::listed(txn, database).await?;
+        let mut databases = Database::listed(txn, database).await?;
+        databases.extend(Database::listed(committed, database).await?);
         let is_used = |name: &&str| {
             *name == context.user || is_stored(name) || databases.iter().any(|database| database.names(name))
         };

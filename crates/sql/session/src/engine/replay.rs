@@ -176,13 +176,9 @@ impl Engine {
             }
             open.log.steps.push(step.clone());
         }
-        // Its roles may be newer than those of its first statements, so the commit would miss that
-        // this run has given their objects and privileges to the next holder of a name.
-        let has_changed_roles = !old.scope.role_authors.lock().is_empty();
-        if let Some(first) = old.log.steps.first().filter(|_| has_changed_roles)
-            && Box::pin(open.check_removals(&first.context)).await.is_err()
-        {
-            return Ok(false);
+        let named = std::mem::take(&mut *open.scope.named_roles.lock());
+        if let Some(step) = old.log.steps.first().filter(|_| !named.is_empty()) {
+            Box::pin(open.check_named_roles(&named, &step.context)).await?;
         }
         if let Some(discardable) = &old.discardable {
             discardable.check(open).await?;

@@ -355,8 +355,8 @@ impl Engine {
             };
             let base: Option<RoleSettings> = base.map(|stored| decode(&stored)).transpose()?;
             let theirs: Option<RoleSettings> = theirs.map(|stored| decode(&stored)).transpose()?;
-            // The settings of an earlier role of this name must not pass to the present one.
-            let is_same_role = theirs == base || theirs.as_ref().is_none_or(|theirs| theirs.applies(&roles));
+            // Neither the settings of an earlier role of this name nor their reset must pass on.
+            let is_same_role = theirs == base || base.iter().chain(&theirs).all(|it| it.applies(&roles));
             match RoleSettings::merged(base, &ours, &theirs.unwrap_or_default()) {
                 Some(merged) if is_same_role && merged.applies(&roles) => merged.store(txn).await?,
                 _ => return Ok(false),

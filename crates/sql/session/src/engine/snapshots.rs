@@ -143,6 +143,9 @@ impl EngineSession {
     /// Comes before a statement that may lock.
     pub(super) async fn statement_start(&mut self) -> SqlResult<StatementStart> {
         self.next_portal += 1;
+        if let Some(open) = &self.open {
+            open.scope.named_roles.lock().clear();
+        }
         let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) else {
             return Ok(StatementStart(None));
         };
@@ -170,6 +173,16 @@ impl EngineSession {
     /// Comes after a statement. Returns whether it was outdated, and must run again in the snapshot
     /// that the transaction has now.
     pub(super) async fn restarts(&mut self, start: StatementStart) -> SqlResult<bool> {
+        let taken = |open: &TransactionState| std::mem::take(&mut *open.scope.named_roles.lock());
+        let named = self.open.as_ref().map(taken).unwrap_or_default();
+        let restarts = self.undo_if_outdated(start).await?;
+        if let Some(open) = self.open.as_ref().filter(|_| restarts && !named.is_empty()) {
+            Box::pin(open.check_named_roles(&named, &self.context)).await?;
+        }
+        Ok(restarts)
+    }
+
+    async fn undo_if_outdated(&mut self, start: StatementStart) -> SqlResult<bool> {
         let is_reading = self.any_portal(|_, portal| portal.is_reading());
         let keeps_snapshot = start.0.is_none() && is_reading;
         let Some(open) = &mut self.open else {

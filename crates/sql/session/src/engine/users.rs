@@ -1,12 +1,13 @@
 //! Keeps a session in step with the users and roles of the cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::catalog::owned::Owned;
-use meridian_sql_ir::store::Begin;
+use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_jobs::Job;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -163,11 +164,40 @@ impl TransactionState {
         }
     }
 
-    /// Refuses the commit of a descriptor that names a removed user or role.
+    /// Refuses to run statements again if a role that they have `named` has lost that name in the
+    /// present snapshot. They would miss the role, or reach the next holder of the name.
+    pub(super) async fn check_named_roles(
+        &self,
+        named: &BTreeMap<String, u64>,
+        context: &Context,
+    ) -> SqlResult<()> {
+        let Some(record) = context.directory.0.record() else {
+            return Ok(());
+        };
+        let committed = self.workspace.committed();
+        let stored = committed.get(vec![record.key()], false).await?.pop().flatten();
+        let roles = record.decode(stored)?;
+        match named
+            .iter()
+            .find(|(name, known)| roles.was_removed(name, **known))
+        {
+            None => Ok(()),
+            Some((name, _)) => {
+                let what = format!("role \"{name}\" was concurrently dropped");
+                Err(SqlError::new(state::UNDEFINED_OBJECT, what))
+            }
+        }
+    }
+
+    /// Refuses the commit of a change to a descriptor that names a removed user or role, before or
+    /// after that change.
     pub(super) async fn check_removals(&self, context: &Context) -> SqlResult<()> {
         let is_stored = |name: &str| {
-            let mut objects = self.catalog.differing(&self.before);
-            objects.any(|object| object.names(name) && self.before.object(object.oid()) != Some(object))
+            let (old, new) = (&self.before, &self.catalog);
+            [(new, old), (old, new)].into_iter().any(|(one, other)| {
+                let mut objects = one.differing(other);
+                objects.any(|object| object.names(name) && other.object(object.oid()) != Some(object))
+            })
         };
         let committed = self.workspace.committed();
         Removals::check(

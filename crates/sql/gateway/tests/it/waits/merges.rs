@@ -332,6 +332,107 @@ async fn a_replay_after_newer_roles_passes_no_grant_to_the_next_holder_of_a_name
     .await;
 }
 
+/// The next holder of the name gets the same state, so that the results of a replay are the same.
+#[tokio::test]
+async fn no_statement_reaches_the_next_holder_of_a_name() {
+    let cases = [
+        ("", "GRANT g TO r"),
+        ("", "GRANT r TO g"),
+        ("GRANT g TO r", "REVOKE g FROM r"),
+        ("", "CREATE ROLE other IN ROLE r"),
+        ("", "ALTER ROLE r CREATEDB"),
+        ("", "DO 'BEGIN ALTER ROLE r PASSWORD ''secret''; END'"),
+        ("", "ALTER ROLE r RENAME TO other"),
+        ("", "DROP ROLE IF EXISTS r"),
+        ("", "ALTER ROLE r SET work_mem = 999"),
+        ("ALTER ROLE r SET work_mem = 999", "ALTER ROLE r RESET ALL"),
+        (
+            "GRANT CREATE ON DATABASE meridian TO r",
+            "REVOKE CREATE ON DATABASE meridian FROM r",
+        ),
+    ];
+    // Under READ COMMITTED, the removal waits for these.
+    let of_tables = [
+        ("GRANT SELECT ON t TO r", "REVOKE SELECT ON t FROM r"),
+        ("ALTER TABLE t OWNER TO r", "REASSIGN OWNED BY r TO g"),
+        ("ALTER TABLE child OWNER TO r", "DROP OWNED BY r"),
+    ];
+    let clear = "REASSIGN OWNED BY r TO g; DROP OWNED BY r; DROP ROLE r";
+    let mut sessions = Sessions::by_default().await;
+    sessions.run("a: CREATE ROLE g").await;
+    for (mode, more) in [("off", of_tables.as_slice()), ("on", [].as_slice())] {
+        for (index, (state, change)) in cases.iter().chain(more).enumerate() {
+            let rename = format!("ALTER ROLE r RENAME TO former_{mode}_{index}");
+            for removal in [rename.as_str(), clear] {
+                let script = format!(
+                    "
+                    a: SET meridian.read_committed = {mode}; CREATE ROLE r; {state}
+                    a: BEGIN; {change}
+                    c: {removal}; CREATE ROLE r; {state}
+                    a: COMMIT => error 40001
+                    c: {clear}"
+                );
+                sessions.run(&script).await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_replay_passes_the_removal_of_other_roles() {
+    let script = "
+        a: CREATE ROLE r; CREATE ROLE g; CREATE ROLE idle
+        a: BEGIN; DROP ROLE r; CREATE ROLE r; CREATE ROLE own; GRANT g TO r, own
+        c: DROP ROLE idle; CREATE ROLE own
+        c: DROP ROLE own
+        a: COMMIT; SELECT pg_has_role('r', 'g', 'MEMBER') => t";
+    Sessions::by_default().await.run(script).await;
+}
+
+#[tokio::test]
+async fn a_setting_reaches_a_role_that_is_newer_than_its_transaction() {
+    beside_optimistic(
+        "
+        a: BEGIN; TABLE child
+        c: DROP ROLE r; CREATE ROLE r
+        a: ALTER ROLE r SET work_mem = 999; COMMIT
+        a: SELECT setconfig[1] FROM pg_db_role_setting => work_mem=999",
+    )
+    .await;
+}
+
+/// PostgreSQL's REVOKE does not wait, and reaches the renamed role.
+#[tokio::test]
+async fn a_statement_that_has_waited_for_a_rename_neither_misses_its_role_nor_takes_another() {
+    let mut sessions = Sessions::by_default().await;
+    let setup = "a: SET meridian.read_committed = on\nb: SET meridian.read_committed = on";
+    sessions.run(setup).await;
+    let cases = [
+        ("", "REVOKE ALL ON t FROM r"),
+        ("", "BEGIN; CREATE ROLE other; REVOKE ALL ON t FROM r"),
+        ("", "BEGIN; DO 'BEGIN REVOKE ALL ON t FROM r; END'"),
+        ("CREATE ROLE r", "BEGIN; ALTER ROLE r CREATEDB"),
+    ];
+    for (index, (successor, change)) in cases.into_iter().enumerate() {
+        let script = format!(
+            "
+            a: CREATE ROLE r; GRANT ALL ON t TO r
+            a: BEGIN; ALTER ROLE r RENAME TO former_{index}; {successor}
+            b: {change} => waits
+            a: COMMIT
+            b resumes => error 42704
+            b: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+    let script = "
+        a: BEGIN; DROP ROLE r
+        b: DROP ROLE IF EXISTS r => waits
+        a: COMMIT
+        b resumes";
+    sessions.run(script).await;
+}
+
 #[tokio::test]
 async fn a_rename_leaves_no_privilege_for_its_database_to_the_old_name() {
     beside_optimistic(

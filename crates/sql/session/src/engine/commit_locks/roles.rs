@@ -125,7 +125,7 @@ impl<'a> RoleLocks<'a> {
         if self
             .changed
             .iter()
-            .any(|(role, _)| old.get(role) != new.get(role))
+            .any(|(role, _)| old.get(role) != new.get(role) || new.was_removed(role, old.last_removal()))
         {
             return Ok(true);
         }

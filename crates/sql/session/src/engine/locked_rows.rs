@@ -9,6 +9,7 @@
 //! | not written | returns it |
 //! | written by its own transaction, or deleted | skips it |
 //! | updated by another one | runs the query again for that row alone |
+//! | the same, if `SKIP LOCKED` depends on other rows | skips it |
 //!
 //! A claim changes nothing here, so undoing a fetch only takes its position back.
 
@@ -19,8 +20,8 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
 use meridian_sql_ir::catalog::{Column, Table};
-use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_ir::logical::{Plan, Query};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
+use meridian_sql_ir::logical::{LockWait, Plan, Query};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::Refusal;
@@ -103,21 +104,46 @@ fn table_of(mut plan: &mut Plan) -> Option<&mut Arc<Table>> {
     }
 }
 
-/// A copy of a query for its rechecks, if its locking clause can be deferred. Each result must
-/// depend on its locked row alone, since a recheck would see later writes to any other. And a row
-/// that is never locked must have no effects.
+/// A copy of a query for its rechecks, if its locking clause can be deferred.
 pub(super) fn query_to_recheck(query: &mut Query) -> Option<Arc<Query>> {
-    let Plan::Lock(input, _) = clause_of(&mut query.plan)? else {
-        return None;
-    };
-    table_of(input)?;
+    (can_recheck(&mut query.plan) || can_skip_changes(&query.plan)).then(|| Arc::new(query.clone()))
+}
+
+/// Whether each result depends on its locked row alone, since a recheck would see later writes to
+/// any other. And a row that is never locked must have no effects.
+fn can_recheck(plan: &mut Plan) -> bool {
     let mut is_pure = true;
-    query.plan.visit(&mut |operator| {
-        operator.exprs(&mut |expr| {
-            is_pure &= !expr.can_wait() && !expr.any(&mut |node| node.is_volatile_node());
-        });
+    plan.visit(&mut |operator| {
+        operator.exprs(&mut |expr| is_pure &= !expr.can_wait() && !is_volatile(expr));
     });
-    is_pure.then(|| Arc::new(query.clone()))
+    match clause_of(plan) {
+        Some(Plan::Lock(input, _)) => is_pure && table_of(input).is_some(),
+        _ => false,
+    }
+}
+
+/// Whether a query takes from a queue with SKIP LOCKED. It needs no recheck, because it may leave a
+/// changed row to the next query, like a busy one.
+fn can_skip_changes(mut plan: &Plan) -> bool {
+    let mut may_write = false;
+    plan.visit(&mut |operator| may_write |= matches!(operator, Plan::Modify(_)));
+    plan.visit_exprs(&mut |node| {
+        may_write |= matches!(node.kind, Kind::Routine { .. }) && node.is_volatile_node();
+    });
+    loop {
+        plan = match plan {
+            Plan::Project(input, columns) if !columns.iter().any(|(_, expr)| is_volatile(expr)) => input,
+            Plan::With(_, input) => input,
+            Plan::Lock(input, locks) if !may_write && !matches!(**input, Plan::Limit(..)) => {
+                return locks.iter().all(|lock| lock.wait == LockWait::Skip);
+            }
+            _ => return false,
+        };
+    }
+}
+
+fn is_volatile(expr: &Expr) -> bool {
+    expr.any(&mut |node| node.is_volatile_node())
 }
 
 impl LockedRows {
@@ -271,6 +297,10 @@ impl Recheck {
         let Some(key) = candidates.keys().get(number) else {
             return Err(SqlError::internal("a candidate has no key"));
         };
+        let mut query = Query::clone(&self.query);
+        if !can_recheck(&mut query.plan) {
+            return Ok(None);
+        }
         // The row may name what is newer than the query, such as a label of an enum.
         let env = Env {
             catalog: fetching.env.catalog.clone(),
@@ -282,14 +312,13 @@ impl Recheck {
             search_path: self.search_path.clone(),
             ..fetching.clone()
         };
-        let (plan, _) = frame.optimize(self.query_for(key, &frame)?)?;
+        let (plan, _) = frame.optimize(Self::for_key(query, key, &frame)?)?;
         let rows: Vec<Row> = frame.run.rows(&plan, frame.env.clone()).try_concat().await?;
         Ok(rows.into_iter().next())
     }
 
     /// The query with a filter for these keys in place of its locking clause.
-    fn query_for(&self, key: &Row, frame: &Frame) -> SqlResult<Query> {
-        let mut query = Query::clone(&self.query);
+    fn for_key(mut query: Query, key: &Row, frame: &Frame) -> SqlResult<Query> {
         if let Some(clause) = clause_of(&mut query.plan)
             && let Plan::Lock(mut input, locks) = clause.take()
             && let Some(table) = table_of(&mut input)

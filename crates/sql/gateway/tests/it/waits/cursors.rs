@@ -273,6 +273,45 @@ async fn a_cursor_returns_the_unchanged_rows_of_a_bulk_load() {
     }
 }
 
+#[tokio::test]
+async fn a_cursor_takes_single_rows_from_a_queue_whatever_its_query() {
+    for query in [
+        "SELECT t.id FROM t JOIN t u USING (id) ORDER BY t.id FOR UPDATE OF t",
+        "SELECT id FROM t WHERE EXISTS (SELECT FROM t u WHERE u.id = t.id) ORDER BY id FOR UPDATE",
+        "WITH u AS (SELECT id FROM t) SELECT id FROM t WHERE id IN (TABLE u) ORDER BY id FOR UPDATE",
+        "SELECT id FROM t ORDER BY id + random() / 2 FOR UPDATE",
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR {query} SKIP LOCKED
+            a: FETCH k => 1
+            a: UPDATE t SET n = 0 WHERE id = 1
+            b: {FREE} => 2 3 4
+            b: DELETE FROM t WHERE id = 2
+            b: BEGIN; SELECT FROM t WHERE id = 3 FOR UPDATE
+            a: FETCH ALL k => 4
+            b: {FREE} => 3
+            a: COMMIT
+            b: COMMIT"
+        );
+        read_committed(&script).await;
+        by_default(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_queue_with_a_join_returns_no_row_that_another_has_finished() {
+    let script = "
+        a: BEGIN; DECLARE k CURSOR FOR SELECT t.id FROM t JOIN t u USING (id) WHERE t.n > 0 \
+            ORDER BY t.id FOR UPDATE OF t SKIP LOCKED
+        a: FETCH k => 1
+        b: UPDATE t SET n = 0 WHERE id = 2
+        a: FETCH ALL k => 3 4
+        a: COMMIT";
+    read_committed(script).await;
+    by_default(script).await;
+}
+
 async fn fetch(transaction: &Transaction<'_>, portal: &tokio_postgres::Portal, limit: i32) -> Vec<i32> {
     let rows = transaction.query_portal(portal, limit).await.unwrap();
     rows.iter().map(|row| row.get(0)).collect()

@@ -210,12 +210,28 @@ impl ExecutionContext {
         }
         let _shown = env.context.backend.show_wait(wait_event(&locks));
         if waiting.tenure == Tenure::Promised {
+            self.note_overtaking();
             let rows = self.prepend_write_locks(&mut locks, &mut watched, env);
+            if self.locking.is_read_committed && self.locking.snapshot.is_some() && self.has_skipped(true) {
+                let is_shared = |storage| self.is_shared_table(storage, env);
+                Box::pin(self.await_skipped_before(locks.clone(), watched.clone(), waiting, env, is_shared))
+                    .await?;
+            }
             if !rows.is_empty() {
                 return Box::pin(self.take_speculative(&rows, locks, watched, waiting)).await;
             }
         }
         self.take(locks, watched, waiting, true).await.map(drop)
+    }
+
+    /// Comes before a request, which overtakes the unlocked writes of an autocommit statement.
+    fn note_overtaking(&self) {
+        if self.locking.is_read_committed && self.locking.notes_changed_rows {
+            let has_written = self.transaction.written.mark() != [0, 0];
+            if has_written || !self.statement.changed_rows.lock().is_empty() {
+                self.transaction.held.note_overtaking();
+            }
+        }
     }
 
     /// Takes up to `wanted` free locks, and returns their positions. A replay finds only those
@@ -227,6 +243,7 @@ impl ExecutionContext {
         (wanted, only_unchanged): (usize, bool),
         waiting: Waiting,
     ) -> SqlResult<Grant> {
+        self.note_overtaking();
         let held = &self.transaction.held;
         let is_free = |lock: &Lock| self.locking.snapshot.is_none() || held.has_for(lock, waiting.tenure);
         let free = locks.iter().enumerate().filter(|(_, lock)| is_free(lock));

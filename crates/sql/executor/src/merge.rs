@@ -135,6 +135,7 @@ impl<'m> Merger<'m, '_> {
                     row.push(value);
                 }
                 if let Some(new) = self.writer.assigned(&row, &clause.set, self.results).await? {
+                    self.writer.reach(&row, Some(new.as_slice()))?;
                     self.results.check_views(&new, self.writer).await?;
                     self.affected.add(&key)?;
                     self.held
@@ -150,6 +151,7 @@ impl<'m> Merger<'m, '_> {
                 let key = self.unaffected_key(&row).await?;
                 row.truncate(width);
                 if self.writer.may_delete(&row).await? {
+                    self.writer.reach(&row, None)?;
                     self.affected.add(&key)?;
                     self.deleted.push(row);
                 }

@@ -8,10 +8,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::LockMode;
 use parking_lot::Mutex;
 
 use crate::modify::activity;
@@ -85,10 +87,19 @@ impl ExecutionContext {
         view.ok_or_else(|| SqlError::internal("the transaction cannot hide writes from a statement"))
     }
 
+    /// Notes the locks on all tables that a plan writes. PostgreSQL takes them before any row.
+    fn want_targets(&self, plan: &Plan) {
+        plan.for_each_input(&mut |input| self.want_targets(input));
+        if let Plan::Modify(modify) = plan {
+            self.want_lock(&keys::table_version(modify.table.storage), LockMode::RowExclusive);
+        }
+    }
+
     pub(crate) fn in_snapshot<'a>(&'a self, input: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let first = first_modify(input).map(|modify| activity(modify, &env));
             let _shown = first.and_then(|first| env.context.progress.begin(first));
+            self.want_targets(input);
             self.freeze()?;
             let state = State {
                 written: KeySet::new(self, &env),

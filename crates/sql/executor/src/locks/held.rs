@@ -126,6 +126,8 @@ struct State {
     /// The numbers of the locks that earlier attempts of the running statement have taken. Those
     /// that the present one asks for get a new number.
     spare: Range<usize>,
+    /// The locks from this number on have overtaken writes of an autocommit statement.
+    overtaking: Option<usize>,
     /// The mark of the last statement that ran again.
     restart_mark: usize,
     /// How many waits have reached `lock_timeout` since then, and in the attempt before.
@@ -191,6 +193,18 @@ impl State {
             .filter(|(_, hold)| !self.spare.contains(&hold.number) && hold.tenure >= tenure)
             .any(|(held, _)| held.mode == wanted.mode || !is_shown && covers(held.mode, wanted.mode))
             || self.bulk.iter().any(|bulk| bulk.covers(wanted, tenure))
+    }
+
+    fn spare_if(&mut self, is_spare: impl Fn(&Lock, Hold) -> bool) {
+        if self.spare.is_empty() {
+            self.next += 1;
+            self.spare = self.next - 1..self.next;
+        }
+        for (lock, hold) in &mut self.held {
+            if is_spare(lock, *hold) {
+                hold.number = self.spare.start;
+            }
+        }
     }
 
     /// Whether it holds a lock that is requested.
@@ -336,7 +350,7 @@ impl HeldLocks {
     /// only the others would leave gaps in its order.
     pub fn restart_statement(&self, mark: usize) {
         let state = &mut *self.state.lock();
-        state.restart_mark = mark;
+        (state.restart_mark, state.overtaking) = (mark, None);
         // The count of a first attempt includes other statements.
         let timeouts = std::mem::take(&mut state.timeouts);
         state.earlier_timeouts = if state.spare.is_empty() { 0 } else { timeouts };
@@ -402,15 +416,22 @@ impl HeldLocks {
 
     /// Makes all locks spare that the client has not asked for, so that any wait gives them up.
     pub fn give_way(&self) {
+        self.state
+            .lock()
+            .spare_if(|_, hold| hold.tenure != Tenure::Promised);
+    }
+
+    /// Its further locks come before those of earlier writes, for which the commit may wait.
+    pub(super) fn note_overtaking(&self) {
         let state = &mut *self.state.lock();
-        if state.spare.is_empty() {
-            state.next += 1;
-            state.spare = state.next - 1..state.next;
-        }
-        for hold in state.held.values_mut() {
-            if hold.tenure != Tenure::Promised {
-                hold.number = state.spare.start;
-            }
+        state.overtaking.get_or_insert(state.next);
+    }
+
+    /// Makes those on rows spare, before a commit that enforces them, and can restart instead.
+    pub fn give_way_to_commit(&self) {
+        let state = &mut *self.state.lock();
+        if let Some(mark) = state.overtaking.take() {
+            state.spare_if(|lock, hold| hold.number >= mark && keys::index_of(&lock.key.0).is_some());
         }
     }
 
@@ -487,6 +508,7 @@ impl HeldLocks {
     fn forget_all(&self) -> Option<Arc<dyn Locker>> {
         let mut state = self.state.lock();
         state.held.clear();
+        state.overtaking = None;
         state.bulk.clear();
         state.memory = None;
         state.unconfirmed.clear();

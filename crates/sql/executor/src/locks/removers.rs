@@ -17,7 +17,7 @@ use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait};
 
 use super::writes::{MAX_LOCKS, MAX_WATCHED};
-use super::{Tenure, Waiting, has_firm_locks, lock_on, span, watch_fences};
+use super::{Tenure, Waiting, has_firm_locks, lock_on, span, wait_event, watch_fences};
 use crate::ExecutionContext;
 use crate::scan::under;
 
@@ -104,10 +104,11 @@ impl ExecutionContext {
         }
     }
 
-    /// Whether [`Self::await_skipped`] has anything to do.
-    pub fn has_skipped(&self) -> bool {
+    /// Whether [`Self::await_skipped`] has anything to do. `is_asking`: the statement makes a
+    /// request in any case. Without that, an autocommit statement pays none for undone writes.
+    pub fn has_skipped(&self, is_asking: bool) -> bool {
         let noted = self.statement.write_locks.lock();
-        !noted.skipped.is_empty() || !noted.undone.is_empty()
+        !noted.skipped.is_empty() || !noted.undone.is_empty() && (is_asking || self.locking.locks_writes)
     }
 
     /// After a failure: waits for the transactions that may be removing its cause, which hold a
@@ -135,14 +136,27 @@ impl ExecutionContext {
     /// for those could close a cycle with a lock that it is only trying.
     pub async fn await_skipped(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let needed = self.needed_locks(env, &is_shared).unwrap_or_default();
-        let (mut locks, mut watched) = (needed.locks, needed.watched);
+        let waiting = Waiting::of(&env.context);
+        self.await_skipped_before(needed.locks, needed.watched, waiting, env, is_shared)
+            .await
+    }
+
+    /// The same before a request for these locks, which it must not hold while it waits.
+    pub(super) async fn await_skipped_before(
+        &self,
+        mut locks: Vec<Lock>,
+        mut watched: Vec<KeyRange>,
+        waiting: Waiting,
+        env: &Env,
+        is_shared: impl Fn(u32) -> bool,
+    ) -> SqlResult<()> {
         let mut skipped = std::mem::take(&mut self.statement.write_locks.lock().skipped);
         skipped.extend(self.take_undone(&locks));
         let skipped = self.with_tables(self.removable(skipped, &is_shared));
         if skipped.is_empty() {
             return Ok(());
         }
-        let (held, waiting) = (&self.transaction.held, Waiting::of(&env.context));
+        let held = &self.transaction.held;
         if self.packs(locks.len(), waiting) {
             locks.clear();
         }
@@ -242,10 +256,14 @@ impl ExecutionContext {
         let held = &self.transaction.held;
         while !busy.is_empty() {
             let first = busy.remove(0);
-            let (watched, locks, mark) = (Vec::from_iter(first.watched()), vec![first.lock], held.mark());
-            self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env)
-                .await?;
-            held.release(&locks, mark).await;
+            let (watched, mut locks) = (Vec::from_iter(first.watched()), vec![first.lock]);
+            let (waiting, mark) = (Waiting::of(&env.context), held.mark());
+            held.retain_uncovered(&mut locks, waiting.tenure);
+            if !locks.is_empty() {
+                let _shown = env.context.backend.show_wait(wait_event(&locks));
+                self.take(locks.clone(), watched, waiting, true).await?;
+                held.release(&locks, mark).await;
+            }
             busy = self.busy_obstacles(busy, true, env).await?;
         }
         Ok(())

@@ -22,7 +22,8 @@ impl ExecutionContext {
     pub(super) fn note_changed_row(&self, key: &Bytes, mode: LockMode) {
         if self.locking.notes_changed_rows {
             let mut changed = self.statement.changed_rows.lock();
-            if changed.len() < MAX_CHANGED_ROWS {
+            let is_known = |lock: &Lock| lock.mode == mode && lock.key.0 == *key;
+            if changed.len() < MAX_CHANGED_ROWS && !changed.iter().any(is_known) {
                 changed.push(lock_on(key.clone(), mode));
             }
         }

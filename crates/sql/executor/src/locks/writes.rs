@@ -18,6 +18,7 @@
 //! noted, and a lost race for one stays a conflict.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -57,6 +58,8 @@ pub(crate) struct WriteLocks {
     locks: Vec<Lock>,
     /// So many of them have gone with earlier requests of the statement.
     asked: usize,
+    /// Those of them whose writes have yet to come.
+    ahead: BTreeSet<Lock>,
     /// The locks that follow them, for which they have no room.
     further: LockList,
     /// Those on tables. COPY and cascades want them again and again.
@@ -89,6 +92,8 @@ pub struct Handling {
     of_tables: usize,
     tables: usize,
     has_further: bool,
+    /// The same for the rows that an autocommit statement knows.
+    changed_rows: usize,
 }
 
 impl Handling {
@@ -100,7 +105,10 @@ impl Handling {
         let kept = self.locks.min(noted.locks.len());
         let unasked = noted.locks.drain(kept..).skip(noted.asked.saturating_sub(kept));
         let room = MAX_LOCKS.saturating_sub(noted.undone.len());
-        noted.undone.extend(unasked.take(room));
+        let changed = &mut *self.statement.changed_rows.lock();
+        let unchanged = changed.drain(self.changed_rows.min(changed.len())..);
+        noted.undone.extend(unasked.chain(unchanged).take(room));
+        noted.ahead.clear();
         let earlier = self.asked.min(noted.asked).min(kept)..noted.asked.min(kept);
         noted.asked = if has_ended_wait {
             earlier.start
@@ -189,8 +197,11 @@ impl ExecutionContext {
     pub fn handle_duplicates(&self) -> Option<Handling> {
         if !self.locking.locks_writes {
             self.transaction.premises.lock().may_handle_any = true;
-            return None;
+            if !self.locking.is_read_committed {
+                return None;
+            }
         }
+        let changed_rows = self.statement.changed_rows.lock().len();
         let noted = &mut *self.statement.write_locks.lock();
         noted.handlers += 1;
         Some(Handling {
@@ -200,6 +211,7 @@ impl ExecutionContext {
             of_tables: noted.of_tables.len(),
             tables: noted.tables.len(),
             has_further: !noted.further.is_empty(),
+            changed_rows,
         })
     }
 
@@ -257,10 +269,66 @@ impl ExecutionContext {
         if noted.handlers > 0 && mode == LockMode::ForUpdate {
             self.transaction.premises.lock().note_handled(key);
         }
+        if noted.ahead.remove(&new) {
+            return;
+        }
         let has_room = self.has_room(noted.locks.len(), MAX_LOCKS, &new);
         if has_room || noted.handlers > 0 || !noted.tables.is_empty() {
             self.note_lock(&mut noted.locks, &mut noted.further, new, has_room);
         }
+    }
+
+    /// Notes a lock ahead of its write, so that it precedes those that are noted meanwhile. Returns
+    /// whether it has room for that.
+    pub(crate) fn want_ahead(&self, key: &Bytes, mode: LockMode) -> bool {
+        if !self.locking.locks_writes {
+            return false;
+        }
+        let noted = &mut *self.statement.write_locks.lock();
+        let new = lock_on(key.clone(), mode);
+        let has_room = noted.further.is_empty() && self.has_room(noted.locks.len(), MAX_CHANGED_ROWS, &new);
+        if has_room && noted.ahead.insert(new.clone()) {
+            noted.locks.push(new);
+        }
+        has_room
+    }
+
+    /// Notes a row where PostgreSQL locks it, ahead of its change. `is_guarded`: with its guard.
+    pub(crate) fn reach_row(&self, key: &Bytes, mode: LockMode, is_guarded: bool) {
+        if !self.locking.is_read_committed {
+            return;
+        }
+        self.note_changed_row(key, mode);
+        if self.want_ahead(key, mode) {
+            self.follow_sharers(key, mode);
+        }
+        if is_guarded {
+            let guard = keys::guard(key);
+            self.note_changed_row(&guard, LockMode::Exclusive);
+            self.want_ahead(&guard, LockMode::Exclusive);
+        }
+    }
+
+    /// The position of the next lock that is noted.
+    pub(crate) fn next_wanted(&self) -> usize {
+        self.statement.write_locks.lock().locks.len()
+    }
+
+    /// Moves the locks at these positions behind the others.
+    pub(crate) fn postpone_wanted(&self, positions: Range<usize>) {
+        let noted = &mut *self.statement.write_locks.lock();
+        if noted.asked <= positions.start
+            && let Some(rest) = noted.locks.get_mut(positions.start..)
+        {
+            rest.rotate_left(positions.len().min(rest.len()));
+        }
+    }
+
+    /// Whether other sessions can write the table with this storage id.
+    pub(super) fn is_shared_table(&self, storage: u32, env: &Env) -> bool {
+        let catalog = self.committed.as_ref().unwrap_or(&env.catalog);
+        let table = catalog.table_stored_at(storage);
+        table.is_some_and(|table| !catalog.is_temporary_schema(table.schema))
     }
 
     /// Puts the locks for the writes so far before a request that a routine or a locking clause
@@ -273,21 +341,9 @@ impl ExecutionContext {
         env: &Env,
     ) -> Vec<SpeculativeRow> {
         let noted = &mut *self.statement.write_locks.lock();
-        let catalog = self.committed.as_ref().unwrap_or(&env.catalog);
-        let is_shared = |lock: &&Lock| {
-            let table = keys::storage(&lock.key.0).and_then(|storage| catalog.table_stored_at(storage));
-            table.is_some_and(|table| !catalog.is_temporary_schema(table.schema))
-        };
-        // A wait for these would now be out of order too, and nothing is written under them.
-        noted.undone.clear();
         let asked = std::mem::replace(&mut noted.asked, noted.locks.len());
-        let mut earlier: Vec<Lock> = noted
-            .locks
-            .iter()
-            .skip(asked)
-            .filter(is_shared)
-            .cloned()
-            .collect();
+        let mut earlier = noted.locks.get(asked..).unwrap_or_default().to_vec();
+        retain_shared(&mut earlier, |storage| self.is_shared_table(storage, env));
         self.transaction.held.retain_uncovered(&mut earlier, Tenure::Firm);
         if !earlier.is_empty() {
             self.add_sequence_locks(&mut earlier, &env.catalog);
@@ -312,6 +368,7 @@ impl ExecutionContext {
     fn want_row_lock(&self, new: Lock) {
         let WriteLocks {
             locks,
+            ahead,
             further,
             tables,
             ..
@@ -326,6 +383,9 @@ impl ExecutionContext {
         }
         if let Some(table) = tables.iter_mut().find(|table| table.storage == storage) {
             table.rows += 1;
+            if ahead.remove(&new) {
+                return;
+            }
             let has_room = table.rows <= MAX_CHANGED_ROWS && self.has_room(locks.len(), 2 * MAX_LOCKS, &new);
             table.has_overflowed = table.has_overflowed || !self.note_lock(locks, further, new, has_room);
         }
@@ -343,10 +403,24 @@ impl ExecutionContext {
         self.note_changed_row(key, mode);
         if self.locking.locks_writes {
             self.want_row_lock(lock_on(key.clone(), mode));
-        } else if mode == LockMode::ForUpdate && self.transaction.locks.has_row(key) {
-            // The commit upgrades the lock at the owner.
-            self.enforce_row(key.clone(), mode);
+        } else if mode == LockMode::ForUpdate {
+            if self.transaction.locks.has_row(key) {
+                self.enforce_row(key.clone(), mode);
+            }
+            // With the weaker lock, the commit would pass the holders of FOR KEY SHARE (R24).
+            let weaker = lock_on(key.clone(), LockMode::ForNoKeyUpdate);
+            if self.locking.is_read_committed && self.transaction.held.has(&weaker) {
+                self.want_row_lock(lock_on(key.clone(), mode));
+            }
         }
+        self.follow_sharers(key, mode);
+        if mode == LockMode::ForUpdate && self.locking.since > 0 {
+            self.transaction.locks.note_removed_row(key, self.since());
+        }
+    }
+
+    /// Has the commit check the markers of a row, and the request for its lock watch them.
+    fn follow_sharers(&self, key: &Bytes, mode: LockMode) {
         // Without the cluster version with locks, holders of shared locks write the row instead.
         if self.locking.since == 0 {
             return;
@@ -357,9 +431,6 @@ impl ExecutionContext {
         } else if self.locking.locks_writes && enforced.has_coarse_markers() {
             let noted = &mut *self.statement.write_locks.lock();
             self.watch_sharers(key, mode, &mut noted.watched, &mut noted.watched_tables);
-        }
-        if mode == LockMode::ForUpdate {
-            enforced.note_removed_row(key, self.since());
         }
     }
 
@@ -424,9 +495,16 @@ impl ExecutionContext {
         let noted = &mut *self.statement.write_locks.lock();
         let mut locks = std::mem::take(&mut noted.locks);
         // A handler may have raised its error again.
-        locks.append(&mut noted.undone);
+        match self.locking.locks_writes {
+            true => locks.append(&mut noted.undone),
+            false => changed.append(&mut noted.undone),
+        }
+        // A row that a trigger has refused keeps the place at which it was reached.
+        let rows = locks.iter().filter(|lock| lock.mode == LockMode::ForNoKeyUpdate);
+        let rows: BTreeSet<Bytes> = rows.map(|lock| lock.key.0.clone()).collect();
         locks.retain(|lock| {
-            matches!(lock.mode, LockMode::ForNoKeyUpdate | LockMode::Exclusive)
+            lock.mode == LockMode::Exclusive
+                || rows.contains(&lock.key.0)
                 || keys::index_of(&lock.key.0).is_none()
         });
         locks.append(&mut changed);

@@ -127,7 +127,7 @@ impl Writer<'_> {
                 self.put(row, false).await?;
                 loses_key = moves && self.changes_key_column(0, old, new);
             }
-            let mut frees_entry = false;
+            let (mut frees_entry, first_added) = (false, difference.added.len());
             for index in &indexes {
                 if self.is_inverted(*index) {
                     let versions = [(&old_key, old), (new_key, new)];
@@ -149,6 +149,12 @@ impl Writer<'_> {
                 if frees_entry {
                     // ON CONFLICT DO NOTHING waits for this lock before it skips a duplicate.
                     self.run.want_removal(&old_key);
+                }
+            }
+            // PostgreSQL waits for the new keys of a row before it goes on to the next.
+            for (_, entry) in difference.added.iter().skip(first_added) {
+                if changes.len() > 1 && entry.is_unique && check_entry(&self.table, entry).is_ok() {
+                    self.run.want_ahead(&entry.key, LockMode::ForUpdate);
                 }
             }
         }
@@ -174,6 +180,34 @@ impl Writer<'_> {
     fn can_be_referenced(&self, index: usize) -> bool {
         let index = self.table.indexes.get(index);
         index.is_some_and(|index| index.is_unique && index.expressions().next().is_none())
+    }
+
+    /// The positions of the columns of all such keys.
+    pub(super) fn key_columns(&self) -> impl Iterator<Item = usize> {
+        let indexes = self.table.indexes.iter().enumerate();
+        indexes
+            .filter(|(at, _)| *at == 0 || self.can_be_referenced(*at))
+            .flat_map(|(_, index)| &index.columns)
+            .filter_map(|part| self.table.position(part.column))
+    }
+
+    /// Notes the lock of a row, before those of other writes that precede its change. Without a
+    /// `new` row, it is to be deleted.
+    pub(crate) fn reach(&self, old: &[Datum], new: Option<&[Datum]>) -> SqlResult<()> {
+        if !self.run.locking.is_read_committed {
+            return Ok(());
+        }
+        let loses_key = new.is_none_or(|new| {
+            let mut values = self.key_columns().filter_map(|at| old.get(at).zip(new.get(at)));
+            values.any(|(old, new)| differs(old, new))
+        });
+        let mode = match loses_key {
+            true => LockMode::ForUpdate,
+            false => LockMode::ForNoKeyUpdate,
+        };
+        self.run
+            .reach_row(&self.key(old)?, mode, loses_key && self.is_referenced());
+        Ok(())
     }
 
     /// Compares as the commit of FOR KEY SHARE does. Entries do not tell: one with a NULL is not

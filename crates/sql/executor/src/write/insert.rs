@@ -140,7 +140,9 @@ impl Writer<'_> {
             Box::pin(self.read_many_holders(&keys, &mut holders, &mut held)).await?;
             keys.clear();
         }
+        let first_reference = self.run.next_wanted();
         self.read_together(keys, early, &mut holders).await?;
+        let references = first_reference..self.run.next_wanted();
         let update = conflict.and_then(|conflict| conflict.update.as_ref());
         let table = (rows.len() > 1).then(|| self.table.clone());
         let mut reader = None;
@@ -217,6 +219,8 @@ impl Writer<'_> {
                 results.add(|| row, self)?;
             }
         }
+        // PostgreSQL locks the referenced rows after the new keys.
+        self.run.postpone_wanted(references);
         self.count_rows(inserted, Event::Insert, &[]);
         self.end_chunk().await?;
         invalid
@@ -403,6 +407,10 @@ impl Writer<'_> {
         // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
         let mode = meridian_types::LockMode::ForNoKeyUpdate;
         run.enforce_row(key.clone(), mode);
+        let is_assigned = |position: usize| update.set.iter().any(|(at, _)| *at == position);
+        if !self.key_columns().any(is_assigned) {
+            run.reach_row(&key, mode, false);
+        }
         let stored = match holders.get(&key) {
             Some(Some(stored)) if !stored.is_empty() => stored.clone(),
             _ => {

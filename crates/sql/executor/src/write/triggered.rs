@@ -47,6 +47,7 @@ impl Writer<'_> {
         results: Option<&Results<'_>>,
     ) -> SqlResult<Option<Row>> {
         if let Some(triggers) = self.before_rows() {
+            self.reach(old, Some(new.as_slice()))?;
             for (position, _) in &self.rules.generated {
                 new.get_mut(*position).map(std::mem::take);
             }
@@ -65,10 +66,11 @@ impl Writer<'_> {
 
     /// Fires BEFORE DELETE, and returns whether the row is to be deleted.
     pub(crate) async fn may_delete(&self, old: &[Datum]) -> SqlResult<bool> {
-        match self.before_rows() {
-            Some(triggers) => Ok(Box::pin(self.before_change(triggers, old, None)).await?.is_some()),
-            None => Ok(true),
-        }
+        let Some(triggers) = self.before_rows() else {
+            return Ok(true);
+        };
+        self.reach(old, None)?;
+        Ok(Box::pin(self.before_change(triggers, old, None)).await?.is_some())
     }
 
     async fn before_change(

@@ -16,6 +16,7 @@ mod limited;
 mod lost;
 mod merges;
 mod migrations;
+mod order;
 mod packed;
 mod publications;
 mod read_committed;

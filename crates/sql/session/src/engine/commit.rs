@@ -76,8 +76,9 @@ impl EngineSession {
             self.context = context;
             return Ok(Committed::MustRestart);
         }
-        if let Some(open) = &self.open {
+        if let Some(open) = self.open.as_ref().filter(|open| !open.changes_schema()) {
             open.give_way();
+            open.scope.held.give_way_to_commit();
         }
         self.contention.executed(&context);
         let committed = self.commit_open(Rerun::Restart, contender).await?;

@@ -57,7 +57,7 @@ impl EngineSession {
             if let Some(open) = &mut self.open
                 && !may_restart
                 && earlier.are_harmless()
-                && (result.is_err() || frame.run.has_skipped())
+                && (result.is_err() || frame.run.has_skipped(false))
             {
                 open.await_removers(&frame, result.as_ref().err()).await?;
                 open.has_awaited_in_triggers = true;

@@ -27,7 +27,7 @@ pub(super) async fn await_causes(
         Some(error) if matches!(error.code.get(..2), Some("22" | "23" | "44" | "P0")) => {
             Box::pin(run.await_removers(env, is_shared)).await
         }
-        None if run.has_skipped() => Box::pin(run.await_skipped(env, is_shared)).await,
+        None if run.has_skipped(false) => Box::pin(run.await_skipped(env, is_shared)).await,
         _ => Ok(()),
     }
 }
@@ -46,6 +46,10 @@ impl TransactionState {
         let is_shared = |storage| self.is_open_to_others(storage);
         self.give_way();
         await_causes(run, env, failure, is_shared).await?;
+        // An autocommit statement has noted only upgrades of the locks that it holds.
+        if failure.is_none() && !self.locks_writes() && self.scope.held.count() > 0 {
+            Box::pin(run.lock_writes(env, None, is_shared)).await?;
+        }
         // An autocommit statement can restart here, but not for a violation in its commit.
         if failure.is_none() && !self.locks_writes() && self.has_deferred_checks() {
             Box::pin(run.await_deferred_duplicate(None, env, is_shared)).await?;

@@ -15,10 +15,13 @@
 
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
 use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
+use super::expiry::TENTATIVE_MS;
 use super::{HeldLocks, Waiting};
 use crate::locks::lock_on;
+use crate::locks::speculative::MAX_WAITS;
 
 /// The positions of the rows that are followed by an exclusive lock on their guard, with both
 /// locks.
@@ -44,7 +47,7 @@ impl HeldLocks {
             |lock: &Lock| lock.mode == LockMode::Exclusive && keys::is_guard(&lock.key.0) && !self.has(lock);
         let (mut shares, rows): (Vec<Lock>, Vec<Lock>) = locks.iter().cloned().partition(is_guard);
         if shares.is_empty() || rows.is_empty() {
-            return self.take(locks, watched, waiting).await;
+            return self.take_unordered(locks, watched, waiting).await;
         }
         for share in &mut shares {
             share.mode = LockMode::RowShare;
@@ -61,7 +64,7 @@ impl HeldLocks {
                 self.take(vec![guard.clone()], Vec::new(), with(LockWait::Patiently))
                     .await?;
             } else {
-                self.take(rows.clone(), Vec::new(), waiting).await?;
+                self.take_unordered(rows.clone(), Vec::new(), waiting).await?;
                 self.take(shares.clone(), Vec::new(), waiting).await?;
             }
             let grant = self.take(locks.clone(), watched.clone(), trying).await?;
@@ -75,6 +78,43 @@ impl HeldLocks {
                 .cloned();
             self.release(&locks, mark).await;
         }
+    }
+
+    /// Takes locks on rows whose order in the application is unknown. The holder of one may go on
+    /// to need any other, so a wait that could be part of a deadlock is for one of them alone.
+    async fn take_unordered(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<Option<Grant>> {
+        let are_rows = locks.iter().all(|lock| keys::index_of(&lock.key.0).is_some());
+        if locks.len() < 2 || !are_rows || !self.unconfirmed().is_empty() {
+            return self.take(locks, watched, waiting).await;
+        }
+        let (mark, mut brief, mut trying) = (self.mark(), waiting, waiting);
+        if waiting.wait == LockWait::Together {
+            // It holds those of one range while it waits in the next, but ends before any search.
+            brief.timeout_ms = TENTATIVE_MS;
+            match self.take(locks.clone(), watched.clone(), brief).await {
+                Err(error) if error.code == state::LOCK_NOT_AVAILABLE => self.release_tentative(&locks).await,
+                taken => return taken,
+            }
+        }
+        trying.wait = LockWait::Never {
+            wanted: locks.len(),
+            unchanged_since: None,
+        };
+        for _ in 0..MAX_WAITS {
+            let grant = self.take(locks.clone(), watched.clone(), trying).await?;
+            let Some(busy) = locks.iter().find(|lock| grant.is_some() && !self.has(lock)) else {
+                return Ok(grant);
+            };
+            self.release(&locks, mark).await;
+            self.take(vec![busy.clone()], Vec::new(), waiting).await?;
+        }
+        self.release(&locks, mark).await;
+        self.take(locks, watched, waiting).await
     }
 
     /// Takes the locks at least up to the last guard, and leaves the others to wait for. Returns

@@ -67,28 +67,32 @@ async fn the_commit_of_a_long_copy_reports_what_it_has_waited_for() {
     sessions.verify().await;
 }
 
-/// After a procedure's COMMIT, the arguments of a CALL take no locks for their writes.
+/// After a procedure's COMMIT, the arguments of a CALL lock their writes and restart.
 #[tokio::test]
-async fn an_unlocked_update_or_upsert_has_no_duplicate() {
+async fn a_write_in_an_argument_has_no_conflict() {
     let mut sessions = Sessions::with_far_owner().await;
     let procedure = "b: CREATE PROCEDURE pass(n int) LANGUAGE plpgsql AS 'BEGIN END'";
     sessions.run(procedure).await;
     for (change, statement, result) in [
-        ("INSERT INTO t VALUES (5)", "INSERT INTO t VALUES (5)", "23505"),
+        (
+            "INSERT INTO t VALUES (5)",
+            "INSERT INTO t VALUES (5)",
+            "error 23505",
+        ),
         (
             "INSERT INTO t VALUES (6)",
             "INSERT INTO t VALUES (6) ON CONFLICT DO NOTHING",
-            "40001",
+            "",
         ),
         (
             "UPDATE t SET u = 9 WHERE id = 1",
             "UPDATE t SET u = 9 WHERE id = 1",
-            "40001",
+            "",
         ),
         (
             "DELETE FROM t WHERE id = 2",
             "UPDATE t SET n = 0 WHERE id = 2",
-            "40001",
+            "",
         ),
     ] {
         let script = format!(
@@ -97,7 +101,7 @@ async fn an_unlocked_update_or_upsert_has_no_duplicate() {
             a: BEGIN; {change}
             b: DO $$ BEGIN COMMIT; CALL pass(unlocked()); END $$ => waits
             a: COMMIT
-            b resumes => error {result}"
+            b resumes => {result}"
         );
         sessions.run(&script).await;
     }

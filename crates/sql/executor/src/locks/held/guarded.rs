@@ -92,10 +92,14 @@ impl HeldLocks {
         if locks.len() < 2 || !are_rows || !self.unconfirmed().is_empty() {
             return self.take(locks, watched, waiting).await;
         }
-        let (mark, mut brief, mut trying) = (self.mark(), waiting, waiting);
-        if waiting.wait == LockWait::Together {
+        let (mark, mut together, mut trying) = (self.mark(), waiting, waiting);
+        together.wait = LockWait::Together;
+        if !(1..=TENTATIVE_MS).contains(&waiting.timeout_ms) {
             // It holds those of one range while it waits in the next, but ends before any search.
-            brief.timeout_ms = TENTATIVE_MS;
+            let brief = Waiting {
+                timeout_ms: TENTATIVE_MS,
+                ..together
+            };
             match self.take(locks.clone(), watched.clone(), brief).await {
                 Err(error) if error.code == state::LOCK_NOT_AVAILABLE => self.release_tentative(&locks).await,
                 taken => return taken,
@@ -114,7 +118,7 @@ impl HeldLocks {
             self.take(vec![busy.clone()], Vec::new(), waiting).await?;
         }
         self.release(&locks, mark).await;
-        self.take(locks, watched, waiting).await
+        self.take(locks, watched, together).await
     }
 
     /// Takes the locks at least up to the last guard, and leaves the others to wait for. Returns

@@ -20,7 +20,7 @@ use super::{Tenure, Waiting, lock_on, watch_fences};
 use crate::ExecutionContext;
 
 /// Two requests could exchange their keys for ever. After so many waits, one waits in order.
-pub(super) const MAX_WAITS: usize = 16;
+const MAX_WAITS: usize = 16;
 /// A statement with many busy keys could restart for each. Later attempts take all their locks.
 const PARTIAL_ATTEMPTS: usize = 2;
 

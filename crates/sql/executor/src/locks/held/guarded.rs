@@ -21,7 +21,6 @@ use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 use super::expiry::TENTATIVE_MS;
 use super::{HeldLocks, Waiting};
 use crate::locks::lock_on;
-use crate::locks::speculative::MAX_WAITS;
 
 /// The positions of the rows that are followed by an exclusive lock on their guard, with both
 /// locks.
@@ -82,6 +81,7 @@ impl HeldLocks {
 
     /// Takes locks on rows whose order in the application is unknown. The holder of one may go on
     /// to need any other, so a wait that could be part of a deadlock is for one of them alone.
+    /// That is so only once, because it loses its place in the queues of the others.
     async fn take_unordered(
         &self,
         locks: Vec<Lock>,
@@ -92,7 +92,7 @@ impl HeldLocks {
         if locks.len() < 2 || !are_rows || !self.unconfirmed().is_empty() {
             return self.take(locks, watched, waiting).await;
         }
-        let (mark, mut together, mut trying) = (self.mark(), waiting, waiting);
+        let (mark, mut together, mut trying, mut alone) = (self.mark(), waiting, waiting, waiting);
         together.wait = LockWait::Together;
         if !(1..=TENTATIVE_MS).contains(&waiting.timeout_ms) {
             // It holds those of one range while it waits in the next, but ends before any search.
@@ -104,20 +104,22 @@ impl HeldLocks {
                 Err(error) if error.code == state::LOCK_NOT_AVAILABLE => self.release_tentative(&locks).await,
                 taken => return taken,
             }
+            alone.timeout_ms = waiting.timeout_ms.saturating_sub(TENTATIVE_MS);
         }
         trying.wait = LockWait::Never {
             wanted: locks.len(),
             unchanged_since: None,
         };
-        for _ in 0..MAX_WAITS {
+        for has_waited in [false, true] {
             let grant = self.take(locks.clone(), watched.clone(), trying).await?;
             let Some(busy) = locks.iter().find(|lock| grant.is_some() && !self.has(lock)) else {
                 return Ok(grant);
             };
             self.release(&locks, mark).await;
-            self.take(vec![busy.clone()], Vec::new(), waiting).await?;
+            if !has_waited {
+                self.take(vec![busy.clone()], Vec::new(), alone).await?;
+            }
         }
-        self.release(&locks, mark).await;
         self.take(locks, watched, together).await
     }
 

@@ -15,7 +15,7 @@ const LOCK_FILE: &str = "LOCK";
 /// A lock on a directory. It ends when it is dropped or when the process ends.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _file: File,
+    file: File,
 }
 
 impl DirectoryLock {
@@ -31,11 +31,21 @@ impl DirectoryLock {
             .open(&path)
             .map_err(io_error)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self { _file: file }),
+            Ok(()) => Ok(Self { file }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(Error::InUse {
                 path: directory.to_owned(),
             }),
             Err(error) => Err(io_error(error.into())),
+        }
+    }
+}
+
+/// Closing the file would not suffice: a child that another thread is spawning shares it until
+/// `exec`, and would keep the lock.
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        if let Err(error) = flock(&self.file, FlockOperation::Unlock) {
+            tracing::debug!(%error, "the data directory stays locked until its file is closed");
         }
     }
 }
@@ -54,6 +64,8 @@ mod tests {
         assert!(matches!(&second, Err(Error::InUse { .. })), "{second:?}");
         let file = std::fs::metadata(dir.path().join(LOCK_FILE)).unwrap();
         assert_eq!(file.permissions().mode() & 0o777, 0o600);
+        // A child process has such a copy until `exec`.
+        let _inherited = first.file.try_clone().unwrap();
         drop(first);
         DirectoryLock::acquire(dir.path()).unwrap();
     }

@@ -100,10 +100,9 @@ impl Files for RealFiles {
             .truncate(false)
             .mode(FILE_MODE)
             .open(self.path(LOCK))?;
-        // The operating system releases the lock when the file is closed, also if the process
-        // crashes.
+        // The operating system releases the lock if the process crashes.
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
-        Ok(Box::new(file))
+        Ok(Box::new(Locked(file)))
     }
 
     fn space(&self) -> Option<Space> {
@@ -112,6 +111,18 @@ impl Files for RealFiles {
 
     fn describe(&self, name: &str) -> String {
         self.path(name).display().to_string()
+    }
+}
+
+/// A locked file. Closing it would not end the lock: a child that another thread is spawning shares
+/// the file until `exec`.
+struct Locked(fs::File);
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        if let Err(error) = rustix::fs::flock(&self.0, rustix::fs::FlockOperation::Unlock) {
+            tracing::debug!(%error, "a directory stays locked until its lock file is closed");
+        }
     }
 }
 

@@ -52,8 +52,10 @@ impl ClusterVersion {
     /// Nodes take longer keys and values, and know the other formats of release 0.1.30, which
     /// docs/storage.md lists.
     pub const WIDER_LIMITS: Self = Self(15);
+    /// SQL nodes tell all rows apart in their locks, also by long or changed primary keys.
+    pub const ROW_IDENTITY: Self = Self(16);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::WIDER_LIMITS;
+    pub const SUPPORTED: Self = Self::ROW_IDENTITY;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -64,6 +64,8 @@ pub enum Feature {
     WiderLimits,
     /// A large commit writes the keys of its new tables and indexes without a layer.
     DirectWrites,
+    /// Each row has guards and markers of its own, and a changed primary key leaves a pointer.
+    RowIdentity,
 }
 
 impl Feature {
@@ -93,6 +95,7 @@ impl Feature {
             Self::OnlineChanges => ClusterVersion::ONLINE_CHANGES,
             Self::LargeData => ClusterVersion::LARGE_DATA,
             Self::OrderedLayers | Self::WiderLimits | Self::DirectWrites => ClusterVersion::WIDER_LIMITS,
+            Self::RowIdentity => ClusterVersion::ROW_IDENTITY,
         }
     }
 

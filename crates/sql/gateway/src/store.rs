@@ -22,9 +22,6 @@ use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
 use crate::transaction::ClientTransaction;
 
-/// The interval at which the engine polls for what others do.
-const PAUSE: Duration = Duration::from_secs(1);
-
 /// A cluster as the store of the engine.
 pub struct ClientStore {
     client: Client,
@@ -100,10 +97,6 @@ impl Store for ClientStore {
         tokio::spawn(work)
             .map(move |result| result.unwrap_or_else(ended))
             .boxed()
-    }
-
-    fn wait(&self) -> BoxFuture<'_, ()> {
-        tokio::time::sleep(PAUSE).boxed()
     }
 
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {

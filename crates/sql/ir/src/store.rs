@@ -518,10 +518,6 @@ pub trait Store: Send + Sync {
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
         work
     }
-    /// Lets about a second pass, before the engine polls again for what others do.
-    fn wait(&self) -> BoxFuture<'_, ()> {
-        Box::pin(yield_now())
-    }
     /// Waits for about this long.
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
         let _ = millis;

@@ -67,10 +67,6 @@ impl Store for PausingStore {
         self.0.spawn(work)
     }
 
-    fn wait(&self) -> BoxFuture<'_, ()> {
-        self.0.wait()
-    }
-
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
         self.0.sleep(millis)
     }

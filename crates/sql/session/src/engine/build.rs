@@ -73,6 +73,8 @@ const FIRST_ROWS: u64 = 500;
 const CONFLICTS_BEFORE_LOCK: usize = 16;
 /// How often a builder retries while the store fails.
 const ATTEMPTS: usize = 30;
+/// How long a builder waits for another one, after a failure, or for a lock once it is cancelled.
+const PAUSE_MS: u64 = 1_000;
 /// How long jobs are shown after their end: half an hour.
 const SHOWN_MICROS: i64 = 1_800_000_000;
 
@@ -175,7 +177,7 @@ impl Engine {
                 Ok(Step::Busy) => {
                     // A pass would keep its snapshot and its files for as long as the other builds.
                     passes = Passes::new();
-                    self.store.wait().await;
+                    self.store.sleep(PAUSE_MS).await;
                 }
                 Err(error) if work.obstacle.is_none() && Obstacle::of(&error).is_some() => {
                     work.obstacle = Obstacle::of(&error);
@@ -201,7 +203,7 @@ impl Engine {
                         ));
                     }
                     tracing::debug!(%index, %error, "a step of an index build failed, and is repeated");
-                    self.store.wait().await;
+                    self.store.sleep(PAUSE_MS).await;
                 }
             }
         }

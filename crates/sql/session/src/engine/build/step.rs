@@ -18,11 +18,11 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::super::Engine;
 use super::super::locks::UNTIMED;
 use super::super::transaction::TransactionState;
-use super::Pace;
 use super::ahead::AHEAD_ROWS;
 use super::entries::{absent, next_rows, put_all};
 use super::locks::{Stage, excludes_writers, lock_next_row, lock_table, try_share};
 use super::pass::Passes;
+use super::{PAUSE_MS, Pace};
 
 /// How many conflicts a step tolerates before it gives up the lock of the table.
 const LOCKED_CONFLICTS: usize = 20;
@@ -317,7 +317,7 @@ impl Engine {
                 Some(_) => locking.await.map(|()| true)?,
                 // The statement may have been cancelled because it waited for this lock.
                 None => matches!(
-                    select(locking, self.store.wait()).await,
+                    select(locking, self.store.sleep(PAUSE_MS)).await,
                     Either::Left((Ok(()), _))
                 ),
             }

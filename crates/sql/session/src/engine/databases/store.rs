@@ -66,10 +66,6 @@ impl Store for DatabaseStore {
         self.inner.spawn(work)
     }
 
-    fn wait(&self) -> BoxFuture<'_, ()> {
-        self.inner.wait()
-    }
-
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
         self.inner.sleep(millis)
     }

@@ -23,7 +23,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, interrupt};
 
 use super::batch::{Batch, Pending};
-use super::worker::{Worker, overtaken};
+use super::worker::{REPORT_MS, Worker, overtaken};
 use crate::engine::client::EngineSession;
 
 /// How often at most the position is committed while nothing is published.
@@ -83,7 +83,7 @@ pub(super) async fn follow(
 async fn report(worker: &Worker, source: &Source) -> SqlResult<Infallible> {
     loop {
         confirm(worker, source, true).await;
-        worker.engine.store.wait().await;
+        worker.engine.store.sleep(REPORT_MS).await;
     }
 }
 

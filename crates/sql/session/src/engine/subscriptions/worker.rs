@@ -31,6 +31,8 @@ const RETRY_MICROS: i64 = 5_000_000;
 /// How often in a row it retries after a conflict, or while the slot is still in use.
 const ATTEMPTS: u64 = 10;
 const PAUSE_MS: u64 = 50;
+/// The pause between two reports of a worker, to its cluster or to its publisher.
+pub(super) const REPORT_MS: u64 = 1_000;
 /// How much of an error is stored.
 const MESSAGE_CHARS: usize = 4_000;
 
@@ -162,16 +164,16 @@ impl Worker {
     }
 
     async fn keep_reporting(&self) {
-        self.engine.store.wait().await;
+        self.engine.store.sleep(REPORT_MS).await;
         while logged(self.report().await, "store the status of a subscription") != Some(false) {
-            self.engine.store.wait().await;
+            self.engine.store.sleep(REPORT_MS).await;
         }
     }
 
     /// Apart from the reports, which may never get an answer.
     async fn watch_claim(&self) {
         while self.runner.claim.silence(self.now()) < ISOLATION_MICROS {
-            self.engine.store.wait().await;
+            self.engine.store.sleep(REPORT_MS).await;
         }
     }
 

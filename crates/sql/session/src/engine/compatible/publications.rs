@@ -18,7 +18,7 @@ use meridian_sql_ir::catalog::{Catalog, Event, Table, TableWrites, keys};
 use meridian_sql_ir::events::{Labels, Rewriter};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::Scan;
+use meridian_sql_ir::store::first_keys;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -262,13 +262,7 @@ impl TransactionState {
         let mut refit = Refit::new(run, table, &self.catalog, env)?;
         let (mut start, end) = rows_of(table);
         loop {
-            let scan = Scan {
-                start,
-                end: end.clone(),
-                limit: CHUNK as u64,
-                ..Scan::default()
-            };
-            let page = self.txn.scan(scan).await?.next().await?;
+            let page = first_keys(&*self.txn, start, end.clone(), CHUNK as u64).await?;
             let Some((last, _)) = page.last() else {
                 return Ok(());
             };

@@ -418,3 +418,29 @@ async fn a_unique_index_is_complete_or_removed() {
     }
     assert!(removed > 0, "no writer has made a duplicate");
 }
+
+#[tokio::test]
+async fn a_job_that_loses_a_build_to_another_node_does_not_wait_for_it() {
+    let cluster = Embedded::start(ONE_TABLE).await;
+    let store = empty(&cluster).await;
+    let mut user = engine(store(), 0).session("me", &[]).unwrap();
+    let schema = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 40)";
+    run(&mut user, schema).await.unwrap();
+    run(&mut user, "CREATE INDEX ASYNC ON t (id)").await.unwrap();
+    let (watched, mut held) = WatchedStore::new(store());
+    let loser = engine(watched, 1);
+    // The winner commits one step, and its claim never expires on the loser's clock.
+    let overtake = async |_: Moment| {
+        let (watched, mut held) = WatchedStore::new(store());
+        let winner = engine(watched, 2);
+        let until_commit = async |moment: Moment| moment == Moment::Before;
+        let ended = watched::run(winner.continue_building(), &mut held, until_commit).await;
+        ended.is_none()
+    };
+    let ended = watched::run(loser.continue_building(), &mut held, overtake).await;
+    ended.unwrap().unwrap();
+    let running = "SELECT 1 FROM pg_stat_progress_create_index";
+    assert_eq!(run(&mut user, running).await.unwrap().len(), 1);
+    engine(store(), 3).continue_building().await.unwrap();
+    assert_eq!(run(&mut user, running).await.unwrap().len(), 0);
+}

@@ -121,8 +121,8 @@ impl Pace {
 }
 
 impl Engine {
-    /// Builds an index until it is complete, or waits while another builder does.
-    /// `waiter`: the session of its statement, if it has one.
+    /// Builds an index until it is complete. `waiter`: the session of its statement, if it has one.
+    /// Only a statement waits while another builder has the job.
     async fn build(&self, index: Oid, waiter: Option<&Waiter<'_>>) -> SqlResult<()> {
         let background = waiter.is_none().then_some(&self.jobs.indexes);
         let concurrent = waiter.filter(|waiter| waiter.is_concurrent);
@@ -174,6 +174,8 @@ impl Engine {
                     work.awaited = Some(stage);
                 }
                 Ok(Step::Started | Step::Swapped) => work.obstacle = None,
+                // The job `indexes` watches the other builder's claim, and may have more to build.
+                Ok(Step::Busy) if waiter.is_none() => return Ok(()),
                 Ok(Step::Busy) => {
                     // A pass would keep its snapshot and its files for as long as the other builds.
                     passes = Passes::new();

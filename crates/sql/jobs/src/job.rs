@@ -192,6 +192,11 @@ impl Job {
         self.wake();
     }
 
+    /// How many runs have ended.
+    pub fn runs(&self) -> u64 {
+        self.state.lock().runs
+    }
+
     /// For how long every run has failed.
     pub fn failing_for(&self) -> Duration {
         let since = self.state.lock().failing_since;

@@ -1,10 +1,13 @@
-//! Tells the other SQL nodes that privileges or roles have changed, and remembers what they tell.
+//! Tells the other SQL nodes that privileges, roles or subscriptions have changed, and remembers
+//! what they tell.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_sql_jobs::Kind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,9 @@ pub struct Announcement {
     pub catalog_version: u64,
     /// The version of the roles after the change.
     pub roles_version: u64,
+    /// Whether the commit has changed a subscription, whose worker may run on any node.
+    #[serde(default)]
+    pub changes_subscriptions: bool,
 }
 
 /// What a node has heard, and whom it cannot tell.
@@ -61,6 +67,9 @@ impl Question for Announcement {
         heard
             .roles_version
             .fetch_max(self.roles_version, Ordering::AcqRel);
+        if self.changes_subscriptions {
+            node.jobs.of_node(Kind::Subscriptions).run_within(Duration::ZERO);
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Subscriptions to a scripted publisher.
 
+mod events;
 mod owners;
 mod publisher;
 

@@ -83,10 +83,11 @@ impl EngineSession {
         let roles = &self.context.roles;
         let has_changed_roles = roles.committed().is_some();
         let has_changed_privileges = open.changes_schema() && open.before.privileges_differ(&open.catalog);
-        (has_changed_roles || has_changed_privileges).then(|| Announcement {
+        (has_changed_roles || has_changed_privileges || open.changes_subscriptions).then(|| Announcement {
             database: open.catalog.database.number,
             catalog_version: open.catalog.version,
             roles_version: 0,
+            changes_subscriptions: open.changes_subscriptions,
         })
     }
 

@@ -412,7 +412,9 @@ impl EngineSession {
         })?;
         // Its worker gives the slot up when it sees this.
         old.is_enabled = false;
-        let txn = self.transaction().await?.txn.clone();
+        let open = self.transaction().await?;
+        open.changes_subscriptions = true;
+        let txn = open.txn.clone();
         txn.put(old.key(), encode(&old)?).await?;
         self.commit().await?;
         self.note_subscription(match source.drop_slot().await? {

@@ -11,6 +11,7 @@ use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::records::{decode, encode, load, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_jobs::Kind;
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
@@ -163,10 +164,23 @@ impl Worker {
         Ok(true)
     }
 
+    /// Reports when the status has changed, and after each run of the job `subscriptions`. That job
+    /// runs when a definition has changed, and when another worker may have taken over.
     async fn keep_reporting(&self) {
-        self.engine.store.sleep(REPORT_MS).await;
-        while logged(self.report().await, "store the status of a subscription") != Some(false) {
+        let supervisor = self.engine.monitor.jobs.of_node(Kind::Subscriptions);
+        let has_lease = self.runner.claim.stamp.id.is_some();
+        let mut reported = None;
+        loop {
             self.engine.store.sleep(REPORT_MS).await;
+            let news = Some((supervisor.runs(), self.status.lock().clone()));
+            if has_lease && news == reported {
+                continue;
+            }
+            reported = match logged(self.report().await, "store the status of a subscription") {
+                Some(false) => return,
+                Some(true) => news,
+                None => None,
+            };
         }
     }
 

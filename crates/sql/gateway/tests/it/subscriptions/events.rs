@@ -1,0 +1,120 @@
+//! A worker learns of changes from events, instead of reading its records again and again.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, ready};
+use meridian_sql::SqlResult;
+use meridian_sql::engine::{Engine, Engines, Options};
+use meridian_sql::jobs::Kind;
+use meridian_sql::peers::{Peer, Peers};
+use meridian_sql::store::{Begin, Store, Transaction};
+use meridian_sql_gateway::ClientStore;
+use parking_lot::Mutex;
+
+use super::publisher::{LATER, Publisher};
+use super::{POSITION, Process, TABLES, engine, eventually, run};
+use crate::server::{Server, rows};
+
+/// Counts its transactions.
+struct Counted(ClientStore, Arc<AtomicUsize>);
+
+impl Store for Counted {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        self.1.fetch_add(1, SeqCst);
+        self.0.begin(begin)
+    }
+
+    fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        self.0.sleep(millis)
+    }
+}
+
+/// Keeps the questions for one other node.
+#[derive(Debug, Default)]
+struct Questions(Mutex<Vec<Bytes>>);
+
+fn peer(name: &str) -> Peer {
+    Peer {
+        name: name.to_owned(),
+        region: String::new(),
+    }
+}
+
+impl Peers for Questions {
+    fn own(&self) -> Peer {
+        peer("own")
+    }
+
+    fn others(&self) -> Vec<Peer> {
+        vec![peer("other")]
+    }
+
+    fn ask<'a>(&'a self, _: &'a Peer, question: Bytes) -> BoxFuture<'a, Result<Bytes, String>> {
+        self.0.lock().push(question);
+        Box::pin(ready(Ok(Bytes::new())))
+    }
+}
+
+fn subscriber(store: impl Store + 'static, peers: Option<Arc<dyn Peers>>) -> Arc<Engine> {
+    let options = Options {
+        subscriber: Some(Arc::new(Process("one"))),
+        peers,
+        ..Options::default()
+    };
+    Engine::new(Arc::new(store), Arc::new(|| 60_000_000), options)
+}
+
+#[tokio::test]
+async fn an_idle_worker_reads_nothing_until_the_job_of_its_node_has_run() {
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let publisher = Publisher::start().await;
+    let client = server.connect().await;
+    rows(&client, TABLES).await;
+    let other = engine(&server.cluster, "one", 0);
+    run(&other, &publisher.subscription("copy_data = false")).await;
+    let begun = Arc::new(AtomicUsize::new(0));
+    let store = Counted(ClientStore::new(server.store()), begun.clone());
+    let node = Engines::new(subscriber(store, None));
+    let work = tokio::spawn(node.due_subscriptions().await.unwrap().remove(0).work);
+    publisher.keepalive(LATER);
+    eventually(&client, POSITION, "1/0").await;
+    eventually(&client, "SELECT received_lsn FROM pg_stat_subscription", "1/0").await;
+    let before = begun.load(SeqCst);
+    publisher.answer_pings(4, LATER).await;
+    // The last report may have stored a status that changed while it ran, and is then repeated.
+    assert!(begun.load(SeqCst) - before <= 1);
+
+    run(&other, "ALTER SUBSCRIPTION s DISABLE").await;
+    let job = node.jobs().of_node(Kind::Subscriptions);
+    job.run(Box::pin(ready(Ok(())))).await;
+    work.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn each_commit_that_changes_a_subscription_wakes_the_job_of_other_nodes() {
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let publisher = Publisher::start().await;
+    rows(&server.connect().await, TABLES).await;
+    let questions = Arc::new(Questions::default());
+    let own = subscriber(ClientStore::new(server.store()), Some(questions.clone()));
+    for (text, expected) in [
+        (publisher.subscription("copy_data = false").as_str(), 1),
+        ("GRANT SELECT ON t TO PUBLIC", 0),
+        ("BEGIN; ALTER SUBSCRIPTION s DISABLE; ROLLBACK", 0),
+        ("ALTER SUBSCRIPTION s SET (disable_on_error)", 1),
+        // The first commit lets the worker give up the slot.
+        ("DROP SUBSCRIPTION s", 2),
+    ] {
+        run(&own, text).await;
+        let mut asked = std::mem::take(&mut *questions.0.lock());
+        asked.retain(|question| {
+            let other = Engines::new(engine(&server.cluster, "one", 0));
+            other.monitor().answer(question);
+            other.jobs().of_node(Kind::Subscriptions).status(0).state == "scheduled"
+        });
+        assert_eq!(asked.len(), expected, "{text}");
+    }
+}

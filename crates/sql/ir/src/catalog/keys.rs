@@ -55,6 +55,7 @@
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of table locks, for conflicting ones
 //! PREFIX 't' storage 0 'g' row            a guard key: deleted with the row, or when its key columns change
+//! PREFIX 't' storage 0 'm' row step …     never written: deleted when a primary key changes
 //! PREFIX 't' storage 0 's' row kind marker  deleted by holders of shared row locks, so that exclusive ones notice them
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
 //! PREFIX 't' storage 0xfffffffe id number a chunk of a large value, whose id has 16 bytes
@@ -64,6 +65,7 @@
 //! Numbers are four bytes, big-endian. The store knows the keys of tables too, as
 //! [`TableKey`](meridian_types::TableKey): ranges mirror their control keys (R36).
 
+mod moves;
 mod replication;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -71,6 +73,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 
+pub use moves::Move;
 pub use replication::{
     outbox_database, slot, slot_lock, subscription, subscription_copies, subscription_copy,
     subscription_position, subscription_positions, subscription_status, subscriptions, system_identifier,

@@ -26,6 +26,7 @@
 //! | `lease` | numbers for keys that are garbage unless a commit keeps them |
 //! | `pipeline` | the small transactions that carry the parts of a large one |
 //! | `before_layers` | the limits, leases and checks below cluster version 5 |
+//! | `twins` | the cut guard keys and markers below cluster version 16 |
 #![forbid(unsafe_code)]
 
 mod before_layers;
@@ -46,6 +47,7 @@ mod run;
 mod snapshot;
 mod sorter;
 mod throttle;
+mod twins;
 mod workspace;
 
 use std::sync::Arc;

@@ -39,6 +39,7 @@ pub(crate) struct Snapshot {
     pub(crate) has_catalog_guard: bool,
     pub(crate) has_weak_locks: bool,
     pub(crate) has_packed_locks: bool,
+    pub(crate) has_row_identity: bool,
     pub(crate) layers: Vec<Layer>,
     /// Staged layers, which concern only commits.
     pub(crate) announced: Vec<Layer>,
@@ -150,6 +151,7 @@ impl Snapshot {
             has_catalog_guard: has(Feature::CatalogGuard),
             has_weak_locks: has(Feature::WeakLocks),
             has_packed_locks: has_layers && has(Feature::LargeData),
+            has_row_identity: has(Feature::RowIdentity),
             txn,
             timestamp,
             layers: list.published,

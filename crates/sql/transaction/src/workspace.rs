@@ -34,6 +34,7 @@ use crate::layer::Layer;
 use crate::lease::Lease;
 use crate::load::Chunks;
 use crate::snapshot::Snapshot;
+use crate::twins::Twins;
 use crate::{Span, Transactions, logged};
 
 /// Stands for the last snapshot, whichever that will be.
@@ -72,6 +73,7 @@ pub(crate) struct State {
     last_frozen: u64,
     is_read_only: bool,
     pub(crate) checks: Checks,
+    pub(crate) twins: Twins,
     /// See [`Workspace::narrow_markers`].
     pub(crate) row_markers: BTreeMap<u32, RowMarkers>,
     pub(crate) marked_rows: Option<Box<MarkedRows>>,
@@ -122,6 +124,9 @@ impl State {
     pub(crate) fn check(&mut self, checked: Checked, since: u64) {
         // No other transaction knows the number of a load.
         if self.load_of(&checked.0).is_none() {
+            if let Some(twin) = self.twins.of_check(&checked) {
+                self.checks.add(twin, since, self.epoch());
+            }
             self.checks.add(checked, since, self.epoch());
         }
     }
@@ -168,6 +173,11 @@ impl Workspace {
         let snapshot = Snapshot::read(shared.store().begin(of_store).await?.into(), expected).await?;
         let has_weak_locks = begin.at.is_none() && snapshot.has_weak_locks;
         let has_packed_locks = snapshot.has_packed_locks;
+        // An imported snapshot may be older than the cluster version.
+        let twins = match begin.at.is_none() && snapshot.has_row_identity {
+            true => Twins::Unneeded,
+            false => Twins::Needed,
+        };
         let mut state = State {
             first_snapshot: snapshot.timestamp.unwrap_or_default(),
             snapshot,
@@ -180,6 +190,7 @@ impl Workspace {
             last_frozen: 0,
             is_read_only: begin.read_only,
             checks: Checks::default(),
+            twins,
             row_markers: BTreeMap::new(),
             marked_rows: None,
             floors: BTreeMap::new(),

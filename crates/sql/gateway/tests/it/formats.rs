@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use meridian_client::{KeyRange, ScanOptions};
+use meridian_sql::catalog::keys;
 use meridian_types::ClusterVersion;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
@@ -320,6 +321,34 @@ async fn large_values_are_read_from_their_chunks() {
     let (cluster, _) = load("large").await;
     let text = format!("UPDATE t SET n = n + 1; SELECT id, body = {body}, n FROM t ORDER BY id");
     assert_eq!(rows(&cluster, &text).await, ["1|t|8", "2|f|9"]);
+}
+
+/// These keys are never stored with a value, so no file can hold them.
+#[test]
+fn the_keys_beside_a_long_row_are_those_of_release_0_1_35() {
+    let sha256_of_abc = bytes("ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+    let (side, plain) = (keys::index(7, 0), [b'x'; 512]);
+    let row = [&keys::index(7, 1)[..], &plain, b"abc"].concat();
+    let marker = keys::share_marker(&row, true, 9);
+    for (key, kind, suffix) in [
+        (keys::guard(&row), b"g", &b""[..]),
+        (marker, b"s", &b"\x01\0\0\0\0\0\0\0\x09"[..]),
+    ] {
+        let cut = [&side[..], kind, &plain].concat();
+        assert_eq!(key, [&cut[..], b"\xff", &sha256_of_abc, suffix].concat());
+        let twin = keys::cut_twin(&key).unwrap();
+        assert_eq!(twin, [&cut[..], suffix].concat());
+        assert_eq!(keys::cut_twin(&twin), None);
+    }
+    let short = &row[..row.len() - 3];
+    assert_eq!(keys::guard(short), [&side[..], b"g", &plain].concat());
+    let longer = [&row[..], &[b'y'; 509]].concat();
+    assert_eq!(keys::cut_twin(&longer), None);
+    let removed = [&longer[..1_024], b"abc"].concat();
+    assert_eq!(
+        keys::removal(&removed),
+        [&longer[..1_024], b"\xff", &sha256_of_abc, b"\0removal"].concat()
+    );
 }
 
 /// The rows of all views, for a session that reads dates otherwise than their author did.

@@ -62,7 +62,8 @@
 //! PREFIX 't' storage 0xffffffff 'd'       statistics: the distributions of values in a sample
 //! PREFIX 't' storage 0xffffffff 's'       statistics: the size of the table then, and the changes since
 //! ```
-//! Numbers are four bytes, big-endian. The store knows the keys of tables too, as
+//! Numbers are four bytes, big-endian. A `row` is its primary key; beyond 512 bytes, `0xff` and the
+//! SHA-256 of the rest follow instead. The store knows the keys of tables too, as
 //! [`TableKey`](meridian_types::TableKey): ranges mirror their control keys (R36).
 
 mod moves;
@@ -70,6 +71,7 @@ mod replication;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use meridian_sql_functions::index_terms::digest;
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 
@@ -716,19 +718,46 @@ pub fn is_guard(key: &[u8]) -> bool {
     index_of(key) == Some(0) && after_index(key).starts_with(b"g")
 }
 
-/// A key that accompanies a row. Rows with very long keys may share one, which only adds conflicts.
+/// So many bytes of a primary key stand in the keys that accompany its row.
+const PLAIN_ROW_BYTES: usize = 512;
+/// Precedes a digest. It exceeds the kinds of markers, so no range of a [`cut_twin`] has a digest.
+const DIGEST_MARK: u8 = 0xff;
+/// The length of a digest with its mark.
+const DIGEST_BYTES: usize = 33;
+
+/// Appends the first `limit` bytes, and a digest of any others.
+fn append_bounded(bytes: &[u8], limit: usize, out: &mut Vec<u8>) {
+    let (plain, rest) = bytes.split_at(bytes.len().min(limit));
+    out.extend_from_slice(plain);
+    if !rest.is_empty() {
+        out.push(DIGEST_MARK);
+        out.extend_from_slice(&digest(rest));
+    }
+}
+
+/// A key that accompanies a row, and no other. It is short enough for every cluster version.
 fn beside_row(row: &[u8], kind: u8) -> Vec<u8> {
-    const MAX_ROW_BYTES: usize = 512;
     let mut key = index(storage(row).unwrap_or_default(), 0);
     let rest = row.get(key.len()..).unwrap_or_default();
     key.put_u8(kind);
-    key.extend_from_slice(&rest[..rest.len().min(MAX_ROW_BYTES)]);
+    append_bounded(rest, PLAIN_ROW_BYTES, &mut key);
     key
+}
+
+/// A guard key, a marker or a bound of a row's markers without its digest, if it has one. Releases
+/// up to 0.1.34 know only this form, which all rows with the same first bytes share.
+pub fn cut_twin(key: &[u8]) -> Option<Bytes> {
+    let (plain, rest) = key.split_at_checked(INDEX_BYTES + 1 + PLAIN_ROW_BYTES)?;
+    let suffix = rest.get(DIGEST_BYTES..)?;
+    let is_beside_row = index_of(key) == Some(0) && matches!(plain[INDEX_BYTES], b'g' | b's');
+    is_beside_row.then(|| [plain, suffix].concat().into())
 }
 
 /// For a guard key or a marker of a row: a key that begins like that of the row. `primary`: the
 /// index that holds the rows.
 pub fn row_beside(key: &[u8], primary: u32) -> Option<Bytes> {
+    let twin = cut_twin(key);
+    let key = twin.as_deref().unwrap_or(key);
     let storage = storage(key)?;
     let (kind, rest) = key.strip_prefix(index(storage, 0).as_slice())?.split_first()?;
     // The markers of table locks have eight bytes.
@@ -751,12 +780,13 @@ pub fn share_marker(row: &[u8], is_key_share: bool, marker: u64) -> Bytes {
 const REMOVAL_END: &[u8] = b"\0removal";
 
 /// A key that the remover of a row locks, unlike FOR UPDATE. It is never written, and follows the
-/// row so as to have the same owner. Rows with very long keys may share one, which only adds waits.
+/// row so as to have the same owner.
 pub fn removal(row: &[u8]) -> Bytes {
-    const MAX_ROW_BYTES: usize = 1_024;
-    [row.get(..MAX_ROW_BYTES).unwrap_or(row), REMOVAL_END]
-        .concat()
-        .into()
+    const PLAIN_BYTES: usize = 1_024;
+    let mut key = Vec::with_capacity(row.len().min(PLAIN_BYTES + DIGEST_BYTES) + REMOVAL_END.len());
+    append_bounded(row, PLAIN_BYTES, &mut key);
+    key.extend_from_slice(REMOVAL_END);
+    key.into()
 }
 
 /// Whether a lock is on a [`removal`] key. A row's key may end alike, but has the modes of rows.

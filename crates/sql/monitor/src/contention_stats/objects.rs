@@ -65,7 +65,7 @@ impl Kind {
 pub fn row_beside(key: &Bytes, catalog: &Catalog) -> Option<Bytes> {
     let storage = keys::storage(key).filter(|_| keys::index_of(key) == Some(0))?;
     let mut row = keys::row_beside(key, catalog.table_stored_at(storage)?.primary()?.id)?;
-    if *key != keys::guard(&row) {
+    if !keys::is_guard(key) {
         row.truncate(row.len().saturating_sub(MARKER_BYTES));
     }
     Some(row)

@@ -55,7 +55,7 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
         .iter()
         .any(|known| known.storage == table.storage);
     let detail = if let Some(locked) = keys::row_beside(&key, table.primary().map_or(0, |index| index.id)) {
-        let did = match key == keys::guard(&locked) {
+        let did = match keys::is_guard(&key) {
             true => "deleted or changed",
             false => "locked",
         };

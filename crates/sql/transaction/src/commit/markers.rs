@@ -123,8 +123,10 @@ impl Commit {
                     *known = version.since.min(*known);
                 }
             }
+            let twins = self.workspace.state().twins;
             let by_row: Vec<(Checked, u64)> = spans
                 .into_iter()
+                .flat_map(|(span, from)| twins.with(span).map(move |span| (span, from)))
                 .map(|((start, end), from)| ((start, Some(end)), since.max(from)))
                 .collect();
             if fit(self.checks.iter().chain(&by_row).map(|(checked, _)| checked)) {
@@ -159,12 +161,14 @@ impl Commit {
         if markers.is_empty() {
             return spans;
         }
+        let twins = self.workspace.state().twins;
         for (checked, _) in &self.checks {
             spans.push(span_of(checked));
             if checked.1.is_none() && keys::index_of(&checked.0).is_some_and(|index| index > 0) {
-                let (start, end) = keys::share_markers(&checked.0, true);
-                while let Some(marker) = markers.range(start.clone()..end.clone()).next().cloned() {
-                    markers.remove(&marker);
+                for (start, end) in twins.with(keys::share_markers(&checked.0, true)) {
+                    while let Some(marker) = markers.range(start.clone()..end.clone()).next().cloned() {
+                        markers.remove(&marker);
+                    }
                 }
             }
         }

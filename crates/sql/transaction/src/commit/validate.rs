@@ -22,6 +22,7 @@ use super::unpublished::exempt;
 use super::{Commit, CommitPhase, validation};
 use crate::checks::Checked;
 use crate::layer::Layer;
+use crate::twins::Twins;
 use crate::workspace::is_row_key;
 use crate::{Span, Workspace, successor};
 
@@ -206,6 +207,20 @@ impl Batch {
             true => self.push(storage, (rest.0, checked.1), since).await,
             false => Ok(()),
         }
+    }
+
+    /// The same for the markers of one row.
+    async fn add_markers(
+        &mut self,
+        storage: &dyn Validation,
+        twins: Twins,
+        markers: Span,
+        since: u64,
+    ) -> SqlResult<()> {
+        for (start, end) in twins.with(markers) {
+            self.add(storage, (start, Some(end)), since).await?;
+        }
+        Ok(())
     }
 
     /// The last layer of the keys' table that was published up to their snapshot.
@@ -405,6 +420,7 @@ impl Commit {
             }
         }
         self.add_marked_rows(&mut batch, now).await?;
+        let twins = self.workspace.state().twins;
         // Most tables have no new marker at all.
         let mut marked = BTreeMap::new();
         for (table, (markers, since)) in &staged.markers {
@@ -416,12 +432,10 @@ impl Commit {
                     .is_some()
             {
                 marked.insert(*table, (markers, since));
-                for ((start, end), from) in markers.noted.iter() {
+                for (span, from) in markers.noted.iter() {
                     let since = since.max(self.horizon.of_range(*from));
                     if since < now {
-                        batch
-                            .add(storage, (start.clone(), Some(end.clone())), since)
-                            .await?;
+                        batch.add_markers(storage, twins, span.clone(), since).await?;
                     }
                 }
                 for (locked_at, rows) in markers.for_update.iter() {
@@ -430,8 +444,8 @@ impl Commit {
                         break;
                     }
                     for row in rows.locks() {
-                        let (start, end) = keys::share_markers(&row.key.0, true);
-                        batch.add(storage, (start, Some(end)), since).await?;
+                        let span = keys::share_markers(&row.key.0, true);
+                        batch.add_markers(storage, twins, span, since).await?;
                     }
                 }
             }
@@ -444,11 +458,11 @@ impl Commit {
                     batch.add(storage, (key.clone(), None), since).await?;
                 }
                 if let Some(&(markers, since)) = keys::storage(&key).and_then(|table| marked.get(&table))
-                    && let Some((start, end)) = markers.of(&key)
+                    && let Some(span) = markers.of(&key)
                 {
                     let since = since.max(self.horizon.of_range(version.since));
                     if since < now {
-                        batch.add(storage, (start, Some(end)), since).await?;
+                        batch.add_markers(storage, twins, span, since).await?;
                     }
                 }
                 done.fetch_add(1, Relaxed);

@@ -139,6 +139,10 @@ impl Workspace {
                 return Ok(Rest::Chunk(load.lease.clone(), key, value));
             }
         }
+        if let Some(twin) = state.twins.of_key(&key) {
+            // What remains to do for this write remains after the next one too.
+            self.buffer_write(state, twin, value.clone(), since)?;
+        }
         self.buffer_write(state, key, value, since)
     }
 

@@ -127,6 +127,8 @@ pub struct TransactionScope {
     pub has_diverged: AtomicBool,
     /// The number of its next row event. Undone ones leave gaps.
     pub(crate) next_event: AtomicU64,
+    /// In how many steps it has changed primary keys.
+    pub(crate) move_steps: AtomicU64,
     /// The file of checks, which may outlive their statements.
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
@@ -161,6 +163,7 @@ impl TransactionScope {
             written: Written::default(),
             has_diverged: AtomicBool::new(false),
             next_event: AtomicU64::new(0),
+            move_steps: AtomicU64::new(0),
             spill: OnceLock::new(),
         }
     }

@@ -56,6 +56,8 @@ pub struct Writer<'r> {
     waiting: Option<Box<Spool>>,
     /// Its number among the writers whose rows cursors follow.
     mover: Option<usize>,
+    /// The number of its last change of primary keys among those of the transaction; 0: none.
+    move_step: u64,
     recorder: Option<Box<Recorder>>,
     pub(crate) next_update: Option<Box<NextUpdate>>,
 }
@@ -132,6 +134,7 @@ impl<'r> Writer<'r> {
             upserted: None,
             waiting: None,
             mover: None,
+            move_step: 0,
             recorder: None,
             next_update: None,
         }

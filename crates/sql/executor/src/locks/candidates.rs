@@ -7,16 +7,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_ir::catalog::Index;
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{Datum, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::Demand;
 use super::demand::clause_id;
 use super::rows::SPARE_CANDIDATES;
-use crate::rows::row_key;
-use crate::{BATCH, ExecutionContext, Rows, produce};
+use crate::rows::{decode, row_key};
+use crate::{BATCH, ExecutionContext, Rows, load_row, produce};
 
 /// A query whose keys need more memory locks all its rows at once.
 const MAX_BYTES: usize = 64 << 20;
@@ -117,18 +119,55 @@ impl Candidates {
         wanted: usize,
         env: &Arc<Env>,
     ) -> SqlResult<Vec<usize>> {
-        let enough = self.keys.len().min(first.saturating_add(wanted));
+        self.lock_among(run, &self.keys, (first, wanted), env).await
+    }
+
+    /// Whether a row can be followed to a new primary key. That needs the pointers of all nodes.
+    pub fn can_follow(&self, run: &ExecutionContext) -> bool {
+        self.locks.len() == 1 && Feature::RowIdentity.is_enabled(&*run.txn)
+    }
+
+    /// Locks a row that was followed, and returns its primary key. `None`: it is skipped.
+    pub async fn lock_moved(
+        &self,
+        run: &ExecutionContext,
+        stored: Bytes,
+        env: &Arc<Env>,
+    ) -> SqlResult<Option<Row>> {
+        let [RowLock { table, .. }] = self.locks.as_slice() else {
+            return Err(SqlError::internal("a row of several tables has moved"));
+        };
+        let ids = table.primary().map(Index::column_ids).unwrap_or_default();
+        let positions: Vec<usize> = ids.into_iter().filter_map(|id| table.position(id)).collect();
+        let (is_key, mut held) = (|at: usize| positions.contains(&at), run.memory.hold());
+        let stored = load_row(&*run.txn, table, stored, &is_key, &mut held).await?;
+        let row = decode(table, &stored, &env.catalog)?;
+        let key: Row = positions.iter().filter_map(|at| row.get(*at).cloned()).collect();
+        let taken = self
+            .lock_among(run, std::slice::from_ref(&key), (0, 1), env)
+            .await?;
+        Ok((!taken.is_empty()).then_some(key))
+    }
+
+    async fn lock_among(
+        &self,
+        run: &ExecutionContext,
+        keys: &[Row],
+        (first, wanted): (usize, usize),
+        env: &Arc<Env>,
+    ) -> SqlResult<Vec<usize>> {
+        let enough = keys.len().min(first.saturating_add(wanted));
         if !self.is_deferred {
             return Ok((first..enough).collect());
         }
         let (end, step, demand) = if self.skips() {
             let step = wanted.saturating_add(SPARE_CANDIDATES).min(BATCH);
-            (self.keys.len(), step, Demand::First(wanted))
+            (keys.len(), step, Demand::First(wanted))
         } else {
             (enough, BATCH, Demand::All)
         };
         let batches = (first..end).step_by(step).map(|start| {
-            let keys = self.keys.get(start..end.min(start + step)).unwrap_or_default();
+            let keys = keys.get(start..end.min(start + step)).unwrap_or_default();
             let numbered = keys.iter().zip(i64::try_from(start).unwrap_or_default()..);
             let rows = numbered.map(|(key, number)| [&key[..], &[Datum::Int8(number)]].concat());
             Ok(rows.collect())
@@ -164,9 +203,11 @@ impl ExecutionContext {
         env: Arc<Env>,
     ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
         let clause = clause_of(plan);
-        // Only READ COMMITTED can move to the snapshot of a recheck. SKIP LOCKED needs none.
+        // Only READ COMMITTED can move to the snapshot of a recheck, which must find a row that has
+        // a new primary key. SKIP LOCKED needs none.
+        let follows_rows = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn);
         let never_waits = |locks: &[RowLock]| locks.iter().all(|lock| lock.wait == LockWait::Skip);
-        let can_recheck = |locks: &[RowLock]| self.locking.is_read_committed || never_waits(locks);
+        let can_recheck = |locks: &[RowLock]| follows_rows || never_waits(locks);
         // A recheck compares committed rows, and those of a bulk load are not among them.
         let is_deferred = may_defer
             && self.locking.snapshot.is_some()

@@ -8,9 +8,11 @@
 //! shows the rows as they were before the statement, tells what to remove.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::Event;
+use meridian_sql_ir::catalog::keys::Move;
+use meridian_sql_ir::catalog::{Catalog, Event};
 use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::encoding::row::large::{Reference, split};
@@ -95,7 +97,7 @@ impl Writer<'_> {
         }
         let is_recorded = self.rules.records(Event::Update);
         let unchanged = is_recorded.then(|| self.carried_values(kept.as_slice(), assigned));
-        let (mut difference, mut is_referenced) = (Difference::default(), None);
+        let (mut difference, mut is_referenced, mut step) = (Difference::default(), None, None);
         for (position, (old, new)) in changes.iter().enumerate() {
             pace(1).await;
             let old_key = self.key(old)?;
@@ -117,6 +119,11 @@ impl Writer<'_> {
                     .row_moved(&mut self.mover, old_key.clone(), Some(key));
             }
             if loses_key {
+                if let Some(step) = *step.get_or_insert_with(|| self.next_step()) {
+                    for pointer in Move::pointers(&old_key, new_key, step) {
+                        self.run.txn.delete(pointer).await?;
+                    }
+                }
                 difference
                     .removed
                     .push(self.row_entry(old_key.clone(), Bytes::new()));
@@ -221,6 +228,24 @@ impl Writer<'_> {
             let mut values = positions.filter_map(|at| old.get(at).zip(new.get(at)));
             values.any(|(old, new)| differs(old, new))
         })
+    }
+
+    /// The step of the next [`Move`]s. `None`: no other transaction can follow its rows.
+    ///
+    /// It begins with the snapshot, since the writers of a key must each have seen the commit of
+    /// the one before. A row that waits for a key moves in the same step as the row that frees it.
+    fn next_step(&mut self) -> Option<u128> {
+        let (run, table) = (self.run, &self.table);
+        let is_committed = |catalog: &Catalog| catalog.table_stored_at(table.storage).is_some();
+        let is_shared = run.committed.as_deref().is_none_or(is_committed)
+            && Some(table.schema) != self.env.context.temporary_schema;
+        let snapshot = run.txn.validation()?.snapshot();
+        // Below version 16 too, because the commit may come after the version has risen.
+        let snapshot = snapshot.filter(|_| is_shared && run.may_write_large())?;
+        if self.waiting.is_none() || self.move_step == 0 {
+            self.move_step = run.transaction.move_steps.fetch_add(1, Ordering::Relaxed) + 1;
+        }
+        Some((u128::from(snapshot) << 64) + u128::from(self.move_step))
     }
 
     /// Whether a cursor must learn which rows leave their keys.

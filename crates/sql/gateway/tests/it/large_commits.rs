@@ -37,6 +37,8 @@ struct Listings {
     made: Notify,
     /// No listing returns while this is locked.
     gate: Mutex<()>,
+    /// No task starts while this is locked, and so no fold.
+    tasks: Mutex<()>,
 }
 
 struct PausingStore(ClientStore, Arc<Listings>);
@@ -64,7 +66,11 @@ impl Store for PausingStore {
     }
 
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
-        self.0.spawn(work)
+        let listings = self.1.clone();
+        self.0.spawn(Box::pin(async move {
+            drop(listings.tasks.lock().await);
+            work.await
+        }))
     }
 
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
@@ -313,6 +319,31 @@ async fn a_lock_that_a_large_commit_has_held_up_returns_the_new_row() {
     .await;
     assert_eq!(locked, ["2"]);
     rows(&b, "UPDATE t SET n = 3 WHERE id = 200; COMMIT").await;
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn cursors_follow_the_keys_that_a_layer_changes_before_and_after_its_fold() {
+    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    let declare = |name| format!("DECLARE {name} CURSOR FOR SELECT id - code FROM t ORDER BY id FOR SHARE");
+    rows(&b, &format!("BEGIN; {}", declare("early"))).await;
+    let listings = &cluster.listings;
+    let (gate, listed) = (listings.gate.lock().await, listings.made.notified());
+    let reader = async {
+        listed.await;
+        let _fold = listings.tasks.lock().await;
+        drop(gate);
+        eventually(&b, "SELECT min(id) FROM t", "2").await;
+        rows(&b, &declare("late")).await;
+        assert_eq!(rows(&b, "FETCH 5 early").await, ["1"; 5]);
+    };
+    join(reader, rows(&a, "UPDATE t SET id = id + 1")).await;
+    rows(&a, "UPDATE t SET id = 1200 WHERE code = 200").await;
+    for (name, unmoved) in [("early", 194), ("late", 199)] {
+        let expected = [vec!["1"; unmoved], vec!["1000"]].concat();
+        assert_eq!(rows(&b, &format!("FETCH ALL {name}")).await, expected);
+    }
+    rows(&b, "COMMIT").await;
     cluster.assert_clean().await;
 }
 

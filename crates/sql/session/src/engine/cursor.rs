@@ -97,6 +97,8 @@ pub(super) struct Cursor {
     position: usize,
     /// How many of the rows up to there a locking clause has skipped.
     skipped: usize,
+    /// That row as it was fetched, if a recheck has replaced it. It may have a new primary key.
+    rechecked: Option<Arc<Row>>,
     /// The mark of the moves when it was opened, if that was in this run of the transaction.
     moves: Option<usize>,
     /// Its tables stay in use until the transaction ends that has opened it.
@@ -220,6 +222,7 @@ impl Cursors {
             origin,
             position: 0,
             skipped: 0,
+            rechecked: None,
             uses_tables: true,
             moves: Some(state.moves.mark()),
         };
@@ -326,6 +329,7 @@ impl Cursors {
             query: Arc::new(query),
             position: old.position - old.skipped,
             skipped: 0,
+            rechecked: None,
             ..*old
         };
         self.lock().open.insert(name.to_owned(), cursor.clone());
@@ -410,6 +414,10 @@ impl Cursors {
         if let Some(cursor) = self.lock().open.get_mut(name)
             && Arc::ptr_eq(&cursor.query, &query)
         {
+            if cursor.position != position {
+                let rechecked = changes.rows.remove(&position.wrapping_sub(1));
+                cursor.rechecked = rechecked.flatten().map(Arc::new);
+            }
             (cursor.position, cursor.skipped) = (position, skipped + skips);
         }
         Ok(count)
@@ -427,6 +435,7 @@ impl Cursors {
             query,
             origin,
             position,
+            rechecked,
             moves,
             ..
         } = self.get(name)?;
@@ -442,7 +451,8 @@ impl Cursors {
             .lock()
             .as_ref()
             .and_then(|rows| rows.get(position).cloned());
-        let key = query.plan.keys.current(name, row.as_ref(), table, &env.catalog)?;
+        let row = rechecked.as_deref().or(row.as_ref());
+        let key = query.plan.keys.current(name, row, table, &env.catalog)?;
         match env.catalog.table(table) {
             Some(table) => self.lock().moves.follow(table, key, mark),
             None => Ok(key),

@@ -9,25 +9,27 @@
 //! | not written | returns it |
 //! | written by its own transaction, or deleted | skips it |
 //! | updated by another one | runs the query again for that row alone |
-//! | the same, if `SKIP LOCKED` depends on other rows | skips it |
+//! | given a new primary key by another one | follows its pointers, locks it there, and does the same |
+//! | updated, if `SKIP LOCKED` depends on other rows | skips it |
 //!
 //! A claim changes nothing here, so undoing a fetch only takes its position back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
+use meridian_sql_ir::catalog::keys::{Move, prefix_end};
 use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::logical::{LockWait, Plan, Query};
-use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::store::{Transaction, Validation};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlResult};
 
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
@@ -52,6 +54,8 @@ struct Recheck {
     env: Arc<Env>,
     search_path: Arc<[Oid]>,
     snapshot: u64,
+    /// See [`Candidates::can_follow`].
+    can_follow: bool,
     /// Reads that snapshot, once the transaction has left it.
     reader: OnceLock<Arc<Workspace>>,
 }
@@ -166,6 +170,7 @@ impl LockedRows {
                 env,
                 search_path: frame.search_path.clone(),
                 snapshot: frame.run.locking.since,
+                can_follow: candidates.can_follow(&frame.run),
                 reader: OnceLock::new(),
             }),
             candidates,
@@ -179,6 +184,11 @@ impl LockedRows {
     /// Whether the query has left its locks to the fetches.
     pub(super) fn is_deferred(&self) -> bool {
         self.recheck.is_some()
+    }
+
+    /// Whether a claim may find that it needs a newer snapshot.
+    pub(super) fn may_restart(&self) -> bool {
+        self.is_deferred() && !self.candidates.skips()
     }
 
     /// Whether a claim in this transaction takes locks.
@@ -254,49 +264,120 @@ impl LockedRows {
         held: &mut Held,
     ) -> SqlResult<BTreeMap<usize, Option<Row>>> {
         let stored = |number: usize| self.candidates.stored_keys(number).map(move |key| (number, key));
-        let (owners, keys): (Vec<usize>, Vec<Bytes>) = numbers.iter().copied().flat_map(stored).unzip();
+        let (owners, old): (Vec<usize>, Vec<Bytes>) = numbers.iter().copied().flat_map(stored).unzip();
+        let recheck = match &self.recheck {
+            Some(recheck) if recheck.may_differ(workspace, &old).await? => Some(recheck),
+            _ => None,
+        };
+        let (mut keys, mut changes) = (old.clone(), BTreeMap::new());
+        if let Some(recheck) = recheck.filter(|recheck| recheck.can_follow)
+            && (recheck.has_writes(workspace, &old, |key| Move::range(key, 0))).await?
+        {
+            for (number, key) in owners.iter().zip(&mut keys) {
+                if !Box::pin(recheck.follow(workspace, key)).await? {
+                    changes.insert(*number, None);
+                }
+            }
+        }
         let written = owners
             .iter()
             .zip(workspace.written_from(&keys, self.epoch).await?);
-        let mut changes: BTreeMap<_, _> = written
-            .filter_map(|(number, is_written)| is_written.then_some((*number, None)))
-            .collect();
-        let has_moved = |recheck: &&Recheck| Some(recheck.snapshot) != workspace.snapshot();
-        if let Some(recheck) = self.recheck.as_ref().filter(has_moved) {
-            let before = recheck.read(workspace, keys.clone()).await?;
-            let now = workspace.committed().get(keys, false).await?;
-            for ((number, before), now) in owners.iter().zip(before).zip(now) {
-                if before != now && !changes.contains_key(number) {
-                    let row = match now {
-                        Some(_) => Box::pin(recheck.row(frame, &self.candidates, *number)).await?,
-                        None => None,
-                    };
-                    held.add_rows(row.as_slice())?;
-                    changes.insert(*number, row);
-                }
+        changes.extend(written.filter_map(|(number, is_written)| is_written.then_some((*number, None))));
+        let Some(recheck) = recheck else {
+            return Ok(changes);
+        };
+        let reader = recheck.reader(workspace).await?;
+        let before = reader.committed().get(old.clone(), false).await?;
+        let now = workspace.committed().get(keys.clone(), false).await?;
+        for (at, (number, now)) in owners.into_iter().zip(now).enumerate() {
+            if before.get(at) == Some(&now) || changes.contains_key(&number) {
+                continue;
             }
+            let key = match now {
+                Some(_) if keys.get(at) == old.get(at) => self.candidates.keys().get(number).cloned(),
+                Some(moved) => Box::pin(self.candidates.lock_moved(&frame.run, moved, &frame.env)).await?,
+                None => None,
+            };
+            let row = match key {
+                Some(key) => Box::pin(recheck.row(frame, &key)).await?,
+                None => None,
+            };
+            held.add_rows(row.as_slice())?;
+            changes.insert(number, row);
         }
         Ok(changes)
     }
 }
 
+/// The range of one row or pointer.
+fn range_of(key: &Bytes) -> (Bytes, Bytes) {
+    (key.clone(), prefix_end(key))
+}
+
 impl Recheck {
-    /// The committed values that the query has seen.
-    async fn read(&self, workspace: &Workspace, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
-        let reader = if let Some(reader) = self.reader.get() {
-            reader
-        } else {
-            let reader = workspace.begin_reader(self.snapshot).await?;
-            self.reader.get_or_init(|| reader)
-        };
-        reader.committed().get(keys, false).await
+    /// A transaction with the snapshot of the query.
+    async fn reader(&self, workspace: &Workspace) -> SqlResult<&Arc<Workspace>> {
+        if let Some(reader) = self.reader.get() {
+            return Ok(reader);
+        }
+        let reader = workspace.begin_reader(self.snapshot).await?;
+        Ok(self.reader.get_or_init(|| reader))
     }
 
-    /// What the query now returns in place of one candidate.
-    async fn row(&self, fetching: &Frame, candidates: &Candidates, number: usize) -> SqlResult<Option<Row>> {
-        let Some(key) = candidates.keys().get(number) else {
-            return Err(SqlError::internal("a candidate has no key"));
-        };
+    /// Whether others may have written one of these rows since the query began. Their values do not
+    /// tell, since a row that has moved may have left its key to an equal one.
+    async fn may_differ(&self, workspace: &Workspace, keys: &[Bytes]) -> SqlResult<bool> {
+        Ok(Some(self.snapshot) != workspace.snapshot()
+            && (!self.can_follow || self.has_writes(workspace, keys, range_of).await?))
+    }
+
+    /// Whether [`Self::first_write`] finds anything in the ranges of these rows.
+    async fn has_writes(
+        &self,
+        workspace: &Workspace,
+        keys: &[Bytes],
+        range: fn(&Bytes) -> (Bytes, Bytes),
+    ) -> SqlResult<bool> {
+        let ranges = Vec::from_iter(keys.iter().map(range).collect::<BTreeSet<_>>());
+        Ok(self.first_write(workspace, ranges).await?.is_some())
+    }
+
+    /// The first key of ascending ranges that others have written since the query began, or in a
+    /// layer that was not folded by then.
+    async fn first_write(
+        &self,
+        workspace: &Workspace,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> SqlResult<Option<Bytes>> {
+        let layered = workspace.first_in_layer(&ranges).await?;
+        let stored = workspace.first_change(self.snapshot, Vec::new(), ranges).await?;
+        Ok(layered.into_iter().chain(stored.map(|(key, _)| key)).min())
+    }
+
+    /// Changes the key of a candidate into its last one. `false`: another row has that by now.
+    async fn follow(&self, workspace: &Workspace, key: &mut Bytes) -> SqlResult<bool> {
+        let mut range = Move::range(key, 0);
+        while let Some(pointer) = self.first_write(workspace, vec![range.clone()]).await? {
+            let reader = self.reader(workspace).await?;
+            if reader.first_in_layer(&[range_of(&pointer)]).await?.is_some() {
+                // The query has seen this move.
+                range.0 = prefix_end(&pointer);
+                continue;
+            }
+            match Move::read(key, &pointer) {
+                Some(Move::To(new, step)) => (range, *key) = (Move::range(&new, step + 1), new),
+                Some(Move::Replaced) => return Ok(false),
+                None => {
+                    let cause = "Another transaction has changed a primary key that is too long to follow.";
+                    return Err(Refusal::Outdated.error().detail(cause));
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// What the query now returns for the row with this primary key.
+    async fn row(&self, fetching: &Frame, key: &Row) -> SqlResult<Option<Row>> {
         let mut query = Query::clone(&self.query);
         if !can_recheck(&mut query.plan) {
             return Ok(None);

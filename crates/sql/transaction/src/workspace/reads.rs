@@ -273,6 +273,16 @@ impl Workspace {
         })
     }
 
+    /// The first key that a layer of the snapshot writes or deletes, in ascending ranges of one
+    /// table. Storage learns of such a change only from its fold (R29).
+    pub async fn first_in_layer(&self, ranges: &[Span]) -> SqlResult<Option<Bytes>> {
+        let Some(reading) = self.sources(&Sight::Committed, &hull(ranges)).await?.reading else {
+            return Ok(None);
+        };
+        let first = Writes::new(reading, ranges, false).next().await?;
+        Ok(first.map(|(key, _)| key))
+    }
+
     pub(super) async fn read_range(&self, sight: &Sight, mut scan: Scan) -> SqlResult<Box<dyn Pages>> {
         let span = [(scan.start.clone(), scan.end.clone())];
         self.note_spans(sight, &span, std::mem::take(&mut scan.for_update))?;

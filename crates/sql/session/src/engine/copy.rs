@@ -27,6 +27,7 @@ use self::input::CopyTable;
 use self::lines::Lines;
 pub(super) use self::output::CopyOut;
 use super::client::EngineSession;
+use super::conflict_queue::has_ended_wait;
 use super::frame::Frame;
 use super::loaded::Loaded;
 use super::plans::{Destination, Plannable};
@@ -188,7 +189,7 @@ impl EngineSession {
             CopySource::Table { name, columns } => {
                 let (query, known) = table_query(&frame, name, columns)?;
                 let table = frame.binder("").table(name).map_or(Oid(0), |table| table.oid);
-                self.copy_to(&frame, Plannable::Query(&query), (table, &known), options)
+                self.copy_to(frame, Plannable::Query(&query), (table, &known), options)
                     .await
             }
             CopySource::Query(ast::Dml::Query(query)) if has_into(query) => {
@@ -196,7 +197,7 @@ impl EngineSession {
             }
             CopySource::Query(ast::Dml::Merge(_)) => Err(SqlError::no_feature("MERGE not supported in COPY")),
             CopySource::Query(dml) => {
-                self.copy_to(&frame, Plannable::Dml(dml), (Oid(0), &[]), options)
+                self.copy_to(frame, Plannable::Dml(dml), (Oid(0), &[]), options)
                     .await
             }
         }
@@ -218,11 +219,46 @@ impl EngineSession {
     /// `known`: all columns of the table, which is 0 for a query.
     async fn copy_to(
         &mut self,
+        mut frame: Frame,
+        body: Plannable<'_>,
+        source: (Oid, &[String]),
+        options: &[ast::Parameter],
+    ) -> SqlResult<Execution> {
+        let held = frame.run.transaction.held.clone();
+        let mark = held.mark();
+        let copy = loop {
+            if let Some(copy) = self.start_copy_to(&frame, body, source, options).await? {
+                break copy;
+            }
+            held.restart_statement(mark);
+            self.context.take_requests();
+            self.context.objects.take_notices();
+            let (params, earlier) = (frame.env.params.to_vec(), frame.run.take_effects());
+            frame = self.frame_after(&frame.prepared, params, earlier, frame.run.attempt + 1)?;
+        };
+        if frame.run.attempt > 0 {
+            held.release_spare().await;
+        }
+        self.forbid_replay(NoReplay::Used("COPY TO"));
+        let described = CopyFormat {
+            is_binary: copy.format.kind == FormatKind::Binary,
+            columns: copy.types.len(),
+        };
+        let portal = self.next_portal;
+        self.next_portal += 1;
+        self.copies.insert(portal, copy);
+        Ok(Execution::CopyOut(described, Portal(portal)))
+    }
+
+    /// Under READ COMMITTED, a query that writes or locks computes all its rows before one is sent.
+    /// `None`: it is outdated, and must run again.
+    async fn start_copy_to(
+        &mut self,
         frame: &Frame,
         body: Plannable<'_>,
         (table, known): (Oid, &[String]),
         options: &[ast::Parameter],
-    ) -> SqlResult<Execution> {
+    ) -> SqlResult<Option<CopyOut>> {
         let is_binary = options
             .iter()
             .any(|option| option.name.value == "format" && option.text().as_deref() == Ok("binary"));
@@ -248,30 +284,33 @@ impl EngineSession {
                 known,
             },
         )?;
-        let rows = nested.rows_for(destination)?;
-        if nested.planned.properties.writes {
+        let (mut rows, properties) = (nested.rows_for(destination)?, &nested.planned.properties);
+        if properties.writes {
             self.read_ahead_of_write().await;
         }
-        self.forbid_replay(NoReplay::Used("COPY TO"));
-        let (portal, columns) = (self.next_portal, types.len());
-        self.next_portal += 1;
-        self.copies.insert(
-            portal,
-            CopyOut {
-                format,
-                types,
-                names,
-                rows,
-                count: 0,
-                has_begun: false,
-                memory: frame.run.memory.clone(),
-                _shown: show(frame, "COPY TO", table, "sending"),
-            },
-        );
-        Ok(Execution::CopyOut(
-            CopyFormat { is_binary, columns },
-            Portal(portal),
-        ))
+        let shown = show(frame, "COPY TO", table, "sending");
+        if frame.run.locking.is_read_committed && (properties.writes || self.cursors.may_lock(properties)) {
+            let start = self.statement_start().await?;
+            let all = frame.run.buffered(rows, &frame.env).await;
+            let ended = all.as_ref().map(drop).map_err(SqlError::clone);
+            let locked = self.lock_after(&nested.frame, ended).await;
+            let restarts = !locked.as_ref().is_err_and(has_ended_wait) && self.restarts(start).await?;
+            frame.run.release_unreported().await?;
+            if restarts {
+                return Ok(None);
+            }
+            rows = locked.and(all)?;
+        }
+        Ok(Some(CopyOut {
+            format,
+            types,
+            names,
+            rows,
+            count: 0,
+            has_begun: false,
+            memory: frame.run.memory.clone(),
+            _shown: shown,
+        }))
     }
 
     async fn copy_from(

@@ -261,6 +261,10 @@ impl EngineSession {
                 self.end_group().await;
             }
             if !plan.properties.writes && !self.cursors.may_lock(&plan.properties) {
+                let may_fetch = (plan.properties.cursor.as_ref()).is_some_and(|cursor| cursor.may_fetch);
+                if may_fetch && Box::pin(self.lock_cursors()).await? {
+                    continue;
+                }
                 let outcome = frame.start(&plan).await?;
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
                 return Ok((plan, execution));

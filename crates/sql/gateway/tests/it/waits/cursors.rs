@@ -1,5 +1,6 @@
 //! A cursor or portal locks a row when it is fetched, and returns it as it is by then.
 
+use futures::TryStreamExt;
 use tokio_postgres::Transaction;
 
 use super::script::{Sessions, by_default, connect, read_committed};
@@ -337,4 +338,227 @@ async fn a_portal_locks_the_rows_of_each_part() {
         assert_eq!(fetch(&transaction, &portal, 0).await, [400]);
         transaction.commit().await.unwrap();
     }
+}
+
+const ALL: &str = "BEGIN; DECLARE k CURSOR FOR SELECT id, n FROM t WHERE id < 100 ORDER BY id FOR UPDATE";
+
+#[tokio::test]
+async fn a_fetch_follows_a_row_to_its_new_primary_key() {
+    let script = format!(
+        "
+        a: {ALL}
+        b: BEGIN; UPDATE t SET id = 5 WHERE id = 1
+        a: FETCH k => waits
+        b: COMMIT
+        a resumes => 5|10
+        c: {FREE} => 2 3 4
+        a: UPDATE t SET n = 11 WHERE CURRENT OF k
+        b: UPDATE t SET id = 6 WHERE id = 2
+        b: BEGIN; UPDATE t SET id = 7, n = 21 WHERE id = 6
+        a: FETCH k => waits
+        b: COMMIT
+        a resumes => 7|21
+        b: UPDATE t SET id = 8 WHERE id = 3
+        a: UPDATE t SET n = 31 WHERE id = 8; DELETE FROM t WHERE CURRENT OF k; FETCH k => 4|40
+        a: UPDATE t SET n = 41 WHERE CURRENT OF k
+        a: COMMIT; SELECT id, n FROM t ORDER BY id => 4|41 5|11 8|31"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn each_row_comes_once_whatever_keys_it_has_had() {
+    let moved = |pairs: &[(u8, u8)], separator: &str| {
+        let update = |(old, new): &(u8, u8)| format!("UPDATE t SET id = {new} WHERE id = {old}");
+        pairs.iter().map(update).collect::<Vec<_>>().join(separator)
+    };
+    let mut histories = vec![
+        ("UPDATE t SET id = id - 1".to_owned(), "0|10 1|20 2|30 3|40"),
+        (moved(&[(1, 100)], ""), "2|20 3|30 4|40"),
+        (
+            "BEGIN; SAVEPOINT s; UPDATE t SET id = 5 WHERE id = 1; ROLLBACK TO s; \
+            UPDATE t SET id = 6 WHERE id = 1; INSERT INTO t VALUES (1, 0), (5, 0); COMMIT"
+                .to_owned(),
+            "6|10 2|20 3|30 4|40",
+        ),
+        (
+            "INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 5; \
+            MERGE INTO t USING (SELECT 2 AS old) s ON id = old WHEN MATCHED THEN UPDATE SET id = 6"
+                .to_owned(),
+            "5|10 6|20 3|30 4|40",
+        ),
+    ];
+    // In one transaction, and in several.
+    for then in ["; ", "\nb: "] {
+        let deleted = |id: u8, pair| format!("DELETE FROM t WHERE id = {id}{then}{}", moved(&[pair], ""));
+        histories.extend([
+            (moved(&[(1, 9), (2, 1), (9, 2)], then), "2|10 1|20 3|30 4|40"),
+            (moved(&[(2, 9), (1, 2)], then), "2|10 9|20 3|30 4|40"),
+            (moved(&[(1, 9), (9, 1), (1, 9)], then), "9|10 2|20 3|30 4|40"),
+            (moved(&[(1, 9), (9, 1), (1, 5)], then), "5|10 2|20 3|30 4|40"),
+            (deleted(1, (2, 1)), "1|20 3|30 4|40"),
+            (deleted(2, (1, 2)), "2|10 3|30 4|40"),
+        ]);
+    }
+    let mut sessions = Sessions::read_committed().await;
+    for (history, expected) in histories {
+        let script = format!(
+            "
+            a: {ALL}
+            b: {history}
+            a: FETCH ALL k => {expected}
+            a: COMMIT; DELETE FROM t; INSERT INTO t SELECT i, 10 * i FROM generate_series(1, 4) i"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_fetch_follows_a_cascade_and_tells_equal_rows_apart() {
+    read_committed(
+        "
+        a: CREATE TABLE only_key (id int PRIMARY KEY REFERENCES t ON UPDATE CASCADE)
+        a: INSERT INTO only_key VALUES (1), (2), (3)
+        a: BEGIN; DECLARE k CURSOR FOR TABLE only_key ORDER BY id FOR SHARE
+        b: UPDATE t SET id = id - 1
+        a: FETCH k => 0
+        a: FETCH ALL k => 1 2
+        a: COMMIT",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_moved_row_is_locked_as_the_clause_says() {
+    for (clause, expected) in [("NOWAIT", "error 55P03"), ("SKIP LOCKED", "6|20")] {
+        let script = format!(
+            "
+            a: {ALL} {clause}
+            b: UPDATE t SET id = id + 4 WHERE id < 3
+            b: BEGIN; SELECT FROM t WHERE id = 5 FOR SHARE
+            a: FETCH k => {expected}"
+        );
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_routine_updates_the_rows_that_it_has_followed() {
+    read_committed(
+        "
+        b: BEGIN; UPDATE t SET id = id + 10 WHERE id IN (2, 3)
+        a: CREATE FUNCTION pass(k refcursor) RETURNS int LANGUAGE plpgsql AS $$ DECLARE x int; BEGIN \
+            FETCH k INTO x; EXECUTE 'UPDATE t SET n = 0 WHERE CURRENT OF k'; RETURN x; END $$
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM t ORDER BY id FOR UPDATE
+        a: SELECT pass('k') FROM generate_series(1, 3) => waits
+        b: COMMIT
+        a resumes => 1 12 13
+        a: COMMIT; SELECT id FROM t WHERE n = 0 ORDER BY id => 1 12 13",
+    )
+    .await;
+}
+
+/// PostgreSQL refuses an update that needs a key before it has freed it.
+#[tokio::test]
+async fn rows_that_wait_for_their_keys_move_at_once() {
+    let script = format!(
+        "
+        a: SET meridian.read_committed = on
+        a: {ALL}
+        b: SET meridian.spill_rows = 2; UPDATE t SET id = id + 1
+        a: FETCH ALL k => 2|10 3|20 4|30 5|40"
+    );
+    by_default(&script).await;
+}
+
+/// PostgreSQL follows these too.
+#[tokio::test]
+async fn a_fetch_fails_if_a_changed_key_is_too_long_to_follow() {
+    for (length, expected) in [(1_900, "1"), (2_100, "error 40001")] {
+        let script = format!(
+            "
+            a: SET meridian.read_committed = on; CREATE TABLE long (id text PRIMARY KEY, n int)
+            a: INSERT INTO long VALUES ('short', 1)
+            a: BEGIN; DECLARE k CURSOR FOR SELECT n FROM long FOR UPDATE
+            b: UPDATE long SET id = repeat('x', {length})
+            a: FETCH k => {expected}"
+        );
+        by_default(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_cursor_locks_all_rows_first_below_cluster_version_16() {
+    let mut sessions = Sessions::relayed().await;
+    sessions.cluster().relay.set_version(15);
+    let script = format!(
+        "
+        a: SET meridian.read_committed = on
+        a: {ALL}
+        b: {FREE}
+        b: BEGIN; UPDATE t SET id = 5 WHERE id = 1; COMMIT => waits
+        a: FETCH k => 1|10
+        a: COMMIT
+        b resumes"
+    );
+    sessions.run(&script).await;
+}
+
+fn fetcher(volatility: &str) -> String {
+    format!(
+        "CREATE OR REPLACE FUNCTION next() RETURNS int {volatility} LANGUAGE plpgsql \
+        AS $$ DECLARE k refcursor := 'k'; x int; y int; BEGIN FETCH k INTO x, y; RETURN y; END $$"
+    )
+}
+
+#[tokio::test]
+async fn copy_sends_a_row_as_it_is_when_it_is_locked() {
+    let mut sessions = Sessions::read_committed().await;
+    for (volatility, query) in [
+        ("STABLE", "SELECT next()"),
+        ("VOLATILE", "SELECT next()"),
+        ("STABLE", "SELECT n FROM t WHERE id = 1 FOR UPDATE"),
+        ("STABLE", "UPDATE t SET n = n WHERE id = 1 RETURNING n"),
+    ] {
+        let script = format!(
+            "
+            a: {}; UPDATE t SET n = 10 WHERE id = 1
+            a: {ALL}
+            b: BEGIN; UPDATE t SET n = 11 WHERE id = 1",
+            fetcher(volatility)
+        );
+        sessions.run(&script).await;
+        let copied = async {
+            let copy = format!("COPY ({query}) TO STDOUT");
+            let stream = sessions.client("a").copy_out(&copy).await.unwrap();
+            stream.try_collect::<Vec<_>>().await.unwrap().concat()
+        };
+        let commit = async {
+            let waits = "SELECT count(*) > 0 FROM pg_stat_activity \
+                WHERE datname = current_database() AND cardinality(pg_blocking_pids(pid)) > 0";
+            super::script::eventually(sessions.client("c"), waits, "t").await;
+            sessions.client("b").batch_execute("COMMIT").await.unwrap();
+        };
+        assert_eq!(tokio::join!(copied, commit).0, b"11\n", "{volatility} {query}");
+        sessions.run("a: COMMIT").await;
+    }
+}
+
+#[tokio::test]
+async fn a_volatile_cursor_that_fetches_gets_a_row_as_it_is_when_it_is_locked() {
+    let script = format!(
+        "
+        a: {}; CREATE FUNCTION outer_call() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (next()); END'
+        a: CREATE FUNCTION harmless() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 0; END'
+        a: {ALL}
+        a: DECLARE h CURSOR FOR SELECT harmless()
+        c: {FREE} => 1 2 3 4
+        b: BEGIN; UPDATE t SET n = n + 1 WHERE id < 3
+        a: DECLARE v CURSOR FOR SELECT outer_call() FROM generate_series(1, 2); FETCH ALL v => waits
+        b: COMMIT
+        a resumes => 11 21
+        a: COMMIT",
+        fetcher("VOLATILE")
+    );
+    read_committed(&script).await;
 }

@@ -137,6 +137,19 @@ impl EngineSession {
         }))
     }
 
+    /// Locks the remaining rows of all cursors, for a query that will fetch from them when it can
+    /// no longer restart. Returns whether that has taken a new snapshot.
+    pub(in crate::engine) async fn lock_cursors(&mut self) -> SqlResult<bool> {
+        let snapshot = |session: &Self| session.open.as_ref()?.workspace.snapshot();
+        let before = snapshot(self);
+        for cursor in self.cursors.all().into_values() {
+            if let Some(locked) = cursor.query.locked.as_ref().filter(|locked| locked.may_restart()) {
+                self.claim_rows(locked, (cursor.position, usize::MAX)).await?;
+            }
+        }
+        Ok(snapshot(self) != before)
+    }
+
     /// Takes over what reading a cursor has done.
     fn follow_cursor(&mut self, query: &CursorQuery) -> SqlResult<()> {
         let (has_ended, ending) = match query.rows.lock().as_mut().map(|rows| &mut rows.source) {

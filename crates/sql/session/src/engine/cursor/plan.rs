@@ -25,6 +25,8 @@ pub(in crate::engine) struct CursorPlan {
     pub(super) is_volatile: bool,
     /// Whether it calls any volatile function, also a built-in one.
     pub(super) has_effects: bool,
+    /// Whether one of its routines may fetch from another cursor.
+    pub(in crate::engine) may_fetch: bool,
     /// The tables that it reads.
     pub(super) tables: Vec<Oid>,
     pub(super) keys: Arc<RowKeys>,
@@ -74,8 +76,10 @@ impl CursorPlan {
         let Self { keys, tables, .. } = Self::of_query(query, binder);
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
         let mut is_volatile = false;
-        let mut has_effects = false;
+        let (mut has_effects, mut may_fetch) = (false, false);
         query.plan.visit_exprs(&mut |node| {
+            may_fetch |= matches!(&node.kind, Kind::Routine { callee, .. }
+                if binder.catalog.may_fetch(&callee.routine));
             has_effects |= node.own_volatility() == Volatility::Volatile;
             is_volatile |= matches!(&node.kind, Kind::Routine { callee, .. }
                 if callee.routine.volatility == Volatility::Volatile);
@@ -86,6 +90,7 @@ impl CursorPlan {
             is_scrollable,
             is_volatile: is_volatile && !keys.is_locking,
             has_effects,
+            may_fetch,
             tables,
             keys,
         })

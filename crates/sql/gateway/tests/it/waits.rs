@@ -13,6 +13,7 @@ mod far_owners;
 mod groups;
 mod hot_rows;
 mod limited;
+mod long_keys;
 mod lost;
 mod merges;
 mod migrations;

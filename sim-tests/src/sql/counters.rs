@@ -4,6 +4,7 @@
 //! at the end: n = the increments whose clients were told "committed", plus some of those in doubt
 //! always: `UPDATE … SET n = n + 1` never fails with 40001
 //! always: a statement of READ COMMITTED finds the increments that were acknowledged before it
+//! always: a cursor that locks returns each row once, while others change the primary keys
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,9 +23,14 @@ pub(super) const INCREMENT: &str = "UPDATE counter SET n = n + 1 WHERE id = $1";
 
 pub(super) const SETUP: &str = "
     CREATE TABLE counter (id int PRIMARY KEY, n int NOT NULL);
-    INSERT INTO counter VALUES (0, 0), (1, 0), (2, 0), (3, 0);";
+    INSERT INTO counter VALUES (0, 0), (1, 0), (2, 0), (3, 0);
+    CREATE TABLE runner (place int PRIMARY KEY, name int NOT NULL);
+    INSERT INTO runner VALUES (0, 0), (1, 1), (2, 2);";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
+    if session.level == Level::ReadCommitted && rng.random_bool(0.2) {
+        return follow_runners(session, notes).await;
+    }
     let id = rng.random_range(0..COUNTERS);
     if session.level == Level::ReadCommitted && rng.random_bool(0.5) {
         return in_block(session, id, notes).await;
@@ -72,6 +78,22 @@ async fn read_and_write(session: &mut Session, id: i64) -> SqlResult<()> {
     let next = integer(&rows, 0) + 1;
     let write = format!("UPDATE counter SET n = {next} WHERE id = {id}");
     session.run(&write).await?;
+    session.run("COMMIT").await.map(|_| ())
+}
+
+/// Moves each runner to the next place, and then fetches them while others do the same.
+async fn follow_runners(session: &mut Session, notes: &Notes) -> SqlResult<()> {
+    session.run("UPDATE runner SET place = (place + 1) % 4").await?;
+    session.run("BEGIN").await?;
+    session
+        .run("DECLARE k CURSOR FOR SELECT name FROM runner ORDER BY name FOR UPDATE")
+        .await?;
+    session.think().await;
+    let rows = session.run("FETCH ALL k").await?;
+    if !rows.iter().filter_map(|row| row.first()?.as_int()).eq(0..3) {
+        let what = format!("{} has fetched the runners {rows:?}", session.name);
+        notes.report("SQL: a cursor follows its rows", what);
+    }
     session.run("COMMIT").await.map(|_| ())
 }
 

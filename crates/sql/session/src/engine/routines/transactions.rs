@@ -43,6 +43,7 @@ use crate::engine::plans::{Plannable, StatementPlan};
 use crate::engine::replay::NoReplay;
 use crate::engine::statement::Outcome;
 use crate::engine::tracking::NestedCall;
+use crate::engine::transaction::no_transaction;
 
 const AFTER_ENDING: NoReplay = NoReplay::Used("a procedure's COMMIT or ROLLBACK");
 
@@ -318,11 +319,15 @@ impl EngineSession {
                         self.cursors.undo(0, &self.context.objects)?;
                         self.contention.restarts();
                     }
-                    Box::pin(self.refresh_in_body()).await?;
+                    Box::pin(self.refresh_in_body(attempt > 0)).await?;
                     (earlier, attempt)
                 }
                 Request::Lock(own, failure) => {
-                    _ = done.send(self.lock_after(&own, failure.map_or(Ok(()), Err)).await);
+                    let result = match failure {
+                        Some(error) => Err(error),
+                        None => self.lock_schema_in_body(&own).await,
+                    };
+                    _ = done.send(self.lock_after(&own, result).await);
                     continue;
                 }
             };
@@ -373,17 +378,34 @@ impl EngineSession {
 
     /// Takes the snapshot for a statement of a body. The schema changes of the body follow the new
     /// catalog, but stay pending, because a handler may yet undo them.
-    async fn refresh_in_body(&mut self) -> SqlResult<()> {
+    async fn refresh_in_body(&mut self, is_restart: bool) -> SqlResult<()> {
         let open = self.transaction().await?;
+        let named = std::mem::take(&mut *open.scope.named_roles.lock());
         open.catalog = open.host.pending.lock().catalog.clone();
         // A value from an old snapshot could be written back by a statement that restarts.
         if !self.refresh().await? {
             return Err(Refusal::Outdated.error().hint(AFTER_ENDING.hint()));
+        }
+        if let Some(open) = self.open.as_ref().filter(|_| is_restart && !named.is_empty()) {
+            Box::pin(open.check_named_roles(&named, &self.context)).await?;
         }
         let open = self.transaction().await?;
         let mut pending = open.host.pending.lock();
         pending.catalog = std::mem::replace(&mut open.catalog, open.before.clone());
         pending.committed = open.before.clone();
         Ok(())
+    }
+
+    /// Waits for the locks of the schema changes that a statement of a body has made in this frame.
+    async fn lock_schema_in_body(&mut self, frame: &Frame) -> SqlResult<()> {
+        let open = self.open.as_mut().ok_or_else(no_transaction)?;
+        let changed = open.host.pending.lock().catalog.clone();
+        if Arc::ptr_eq(&changed, &frame.env.catalog) {
+            return Ok(());
+        }
+        let own = std::mem::replace(&mut open.catalog, changed);
+        let locked = Box::pin(open.lock_changed_tables(&self.engine, &frame.env, false)).await;
+        open.catalog = own;
+        locked
     }
 }

@@ -97,6 +97,8 @@ pub struct Ddl<'a> {
     altered: Option<Oid>,
     has_changed_database: bool,
     has_stored: bool,
+    /// IF EXISTS or IF NOT EXISTS has passed over something.
+    has_skipped: bool,
     roles: Option<Arc<Roles>>,
 }
 
@@ -116,6 +118,8 @@ pub struct Done {
     pub tag: String,
     /// Whether it has changed the schema or privileges.
     pub has_changed: bool,
+    /// Whether IF EXISTS or IF NOT EXISTS has left it nothing to do.
+    pub is_skipped: bool,
     /// The catalog after the statement.
     pub catalog: Arc<Catalog>,
     /// The notices and warnings for the client.
@@ -159,6 +163,7 @@ impl<'a> Ddl<'a> {
             altered: None,
             has_changed_database: false,
             has_stored: false,
+            has_skipped: false,
             roles: None,
         }
     }
@@ -202,8 +207,10 @@ impl<'a> Ddl<'a> {
         interrupt::check()?;
         ddl.store(Some(tree)).await?;
         ddl.note_locks(tree, named?);
+        let has_changed = ddl.has_changed_database || ddl.has_stored;
         Ok(Done {
-            has_changed: ddl.has_changed_database || ddl.has_stored,
+            has_changed,
+            is_skipped: ddl.has_skipped && !has_changed,
             tag: ddl.tag.to_owned(),
             catalog: Arc::new(ddl.catalog),
             notices: ddl.notices,
@@ -369,6 +376,7 @@ impl<'a> Ddl<'a> {
         if !if_not_exists {
             return Err(error);
         }
+        self.has_skipped = true;
         self.notice(SqlError::new(error.code, format!("{}, skipping", error.message)));
         Ok(())
     }

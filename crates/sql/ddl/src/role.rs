@@ -54,6 +54,7 @@ impl<'a> Ddl<'a> {
                 for role in roles {
                     dropped.extend(edit.remove(role, *if_exists)?);
                 }
+                self.has_skipped = dropped.len() < roles.len();
                 self.end_uses(&dropped).await?;
             }
         }

@@ -66,6 +66,7 @@ impl Ddl<'_> {
         if !if_exists {
             return Err(error);
         }
+        self.has_skipped = true;
         self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
         Ok(())
     }

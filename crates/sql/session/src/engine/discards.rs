@@ -1,19 +1,22 @@
-//! Keeps a replay of DROP TABLE or TRUNCATE from discarding rows that the first run did not.
+//! Keeps a replay from destroying objects and rows that the first run did not.
 //!
-//! In PostgreSQL, a writer waits from such a statement to the end of its transaction block, and its
-//! rows survive. Here it commits, and the block has a conflict. A replay would give the same
-//! results and discard the new rows, too. So it first compares the table with a snapshot from the
-//! time of the statement.
+//! In PostgreSQL, a writer waits from DROP TABLE or TRUNCATE to the end of that transaction block,
+//! and its rows survive. Here it commits, and the block has a conflict. A replay would give the
+//! same results and discard the new rows, too. So it first compares the table with a snapshot from
+//! the time of the statement. Nor does a command tag show which objects IF EXISTS, CASCADE or a
+//! name has reached, so the two runs are compared by what they have dropped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Catalog, Table};
+use meridian_sql_ir::catalog::{Catalog, Object, Table};
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::Engine;
 use super::locks::{changed_tables, rows_of};
+use super::shared_records::value;
 use super::transaction::TransactionState;
 
 /// The rows that a transaction block may discard: those from before its first such statement.
@@ -22,7 +25,79 @@ pub(super) struct Discardable {
     catalog: Arc<Catalog>,
 }
 
+/// What a transaction can drop of an object.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Whole,
+    Column(u32),
+    /// An index, a constraint or any other part with an OID.
+    Numbered(u32),
+}
+
+fn parts(object: &Object) -> BTreeSet<Part> {
+    let generation = object.as_sequence().map(|sequence| sequence.generation);
+    let mut numbers = object.numbers();
+    // A rewrite or a restart replaces these, and drops nothing.
+    numbers.retain(|number| ![Some(object.oid().0), object.lock_id(), generation].contains(&Some(*number)));
+    let columns = object.columns().map(|column| Part::Column(column.id));
+    columns.chain(numbers.into_iter().map(Part::Numbered)).collect()
+}
+
 impl TransactionState {
+    /// The committed objects and parts that it has dropped.
+    fn dropped(&self) -> BTreeSet<(Oid, Part)> {
+        let mut all = BTreeSet::new();
+        for old in self.before.differing(&self.catalog) {
+            let Some(new) = self.catalog.object(old.oid()) else {
+                all.insert((old.oid(), Part::Whole));
+                continue;
+            };
+            let kept = parts(new);
+            let lost = parts(old).into_iter().filter(|part| !kept.contains(part));
+            all.extend(lost.map(|part| (old.oid(), part)));
+        }
+        all
+    }
+
+    /// Refuses this replay if it has dropped something that the `first` run has not, or emptied a
+    /// table that was unknown to it. `context`: the session's, with the roles of the first run.
+    pub(super) async fn check_drops(&self, first: &Self, context: &Context) -> SqlResult<()> {
+        let refuse = |what: String| {
+            let why = format!("it would destroy more than the first run has, in {what}");
+            Err(SqlError::new(state::OBJECT_IN_USE, why))
+        };
+        let dropped = self.dropped();
+        let further = dropped.difference(&first.dropped()).next().map(|(oid, _)| *oid);
+        // With a snapshot of the rows, `Discardable::check` has been more exact.
+        let emptied = self
+            .discarded()
+            .map(|table| table.oid)
+            .find(|oid| first.discardable.is_none() && first.before.table(*oid).is_none());
+        if let Some(object) = further.or(emptied).and_then(|oid| self.before.object(oid)) {
+            return refuse(format!("{} \"{}\"", object.kind(), object.name()));
+        }
+        let Some(record) = context.directory.0.record() else {
+            return Ok(());
+        };
+        if !self.workspace.usage(&record.key()).await?.is_written {
+            return Ok(());
+        }
+        let committed = self.workspace.committed();
+        let base = record.decode(value(&committed, &record.key()).await?)?;
+        let ours = record.decode(value(&*self.txn, &record.key()).await?)?;
+        let was_removed = |name: &str| {
+            let known = context.roles.committed();
+            known.is_some_and(|known| {
+                known.exists(name) && context.roles.was_removed(name, known.last_removal())
+            })
+        };
+        let mut removed = ours.removed_after(base.last_removal()).into_iter();
+        match removed.find(|name| base.exists(name) && !was_removed(name)) {
+            Some(name) => refuse(format!("role \"{name}\"")),
+            None => Ok(()),
+        }
+    }
+
     /// The tables that it has dropped or emptied without reading them. If it has read one, a replay
     /// shows whether it would treat the new rows differently. Temporary ones have no other writers.
     pub(super) fn discarded(&self) -> impl Iterator<Item = &Table> {

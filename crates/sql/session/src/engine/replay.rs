@@ -52,6 +52,8 @@ pub(super) struct Step {
     pub(super) is_internal: bool,
     /// READ COMMITTED: it is a query without effects, before the transaction's first write.
     pub(super) is_leading_query: bool,
+    /// The client has been told that IF EXISTS or IF NOT EXISTS left it nothing to do.
+    pub(super) is_skipped: bool,
 }
 
 impl Step {
@@ -70,6 +72,7 @@ impl Step {
             is_load: false,
             is_internal: false,
             is_leading_query: false,
+            is_skipped: false,
         }
     }
 
@@ -99,7 +102,12 @@ impl EngineSession {
             |before| Arc::new(Mutex::new(before.clone())),
         );
         let mut open = self.engine.reopen(old).await?;
-        let repeated = self.engine.repeat_steps(old, &mut open, &rewound).await;
+        let mut repeated = self.engine.repeat_steps(old, &mut open, &rewound).await;
+        if matches!(repeated, Ok(true)) && !open.changes.is_empty() {
+            repeated = Box::pin(open.check_drops(old, &self.context))
+                .await
+                .map(|()| true);
+        }
         // The commit finds out whether a row has changed that this run has locked.
         open.scope.held.take_outdated();
         if !matches!(repeated, Ok(true)) {
@@ -152,7 +160,8 @@ impl Engine {
                 break;
             };
             // Had the later writes or schema changes waited, this result would have stood too.
-            if step.is_leading_query && (has_skipped_grants || !old.changes.is_empty()) {
+            let stands = step.is_leading_query && (has_skipped_grants || !old.changes.is_empty());
+            if stands || step.is_skipped {
                 open.log.steps.push(step.clone());
                 continue;
             }

@@ -81,7 +81,11 @@ impl EngineSession {
             self.use_roles(roles);
         }
         self.apply_requested_settings()?;
-        self.record(Step::of(&frame), checksum_of(&done.tag), &frame.run);
+        let step = Step {
+            is_skipped: done.is_skipped,
+            ..Step::of(&frame)
+        };
+        self.record(step, checksum_of(&done.tag), &frame.run);
         if let Some(job) = done.completed_job {
             // The job would get another number.
             self.forbid_replay(NoReplay::Used("ALTER TABLE ASYNC"));
@@ -108,6 +112,9 @@ impl EngineSession {
         let mut has_waited = false;
         self.transaction().await?;
         loop {
+            if changes_shared_record(&prepared.statement) {
+                Box::pin(self.merge_newer_records()).await;
+            }
             let frame = self.frame_after(prepared, params.clone(), earlier, 0)?;
             let start = self.statement_start().await?;
             let open = self.transaction().await?;
@@ -317,6 +324,27 @@ impl TransactionState {
         }
         text
     }
+}
+
+/// Whether a statement is about a database, or about the settings of a role.
+fn changes_shared_record(statement: &Statement) -> bool {
+    let Some(ast::Statement::Ddl(ddl)) = syntax::tree(statement) else {
+        return false;
+    };
+    let kind = match &**ddl {
+        ast::Ddl::AlterDatabase(_) | ast::Ddl::AlterRole(_) => return true,
+        ast::Ddl::AlterObject(alter) => alter.kind,
+        ast::Ddl::Grant(grant) => match grant.target {
+            ast::GrantTarget::Objects { kind, .. } => kind,
+            _ => return false,
+        },
+        ast::Ddl::Comment(comment) => match comment.target {
+            ast::CommentTarget::Object { kind, .. } => kind,
+            _ => return false,
+        },
+        _ => return false,
+    };
+    kind == ast::ObjectKind::Database
 }
 
 /// Whether a statement creates, drops or rebuilds indexes with CONCURRENTLY.

@@ -2,7 +2,7 @@
 //!
 //! All roles are one record, and so are each database and the settings of each role. Unrelated
 //! changes therefore conflict. Where no replay resolves that, a redo merges the values that the
-//! transaction has written with the committed ones. So does a statement for the roles, because its
+//! transaction has written with the committed ones. So does a later statement, because its
 //! transaction's own record would hide those of others. Nothing here relies on locks.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use meridian_sql_ddl::{applied_removals, is_use};
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::subscriptions::Subscription;
-use meridian_sql_ir::catalog::{self, Database, keys};
+use meridian_sql_ir::catalog::{self, Database, Survey, keys};
 use meridian_sql_ir::records::{decode, load_range};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::logged;
@@ -63,7 +63,7 @@ pub(super) async fn count_uses(txn: &dyn Transaction, current: u32, role: &str) 
     Ok(count)
 }
 
-async fn value(txn: &dyn Transaction, key: &Bytes) -> SqlResult<Option<Bytes>> {
+pub(super) async fn value(txn: &dyn Transaction, key: &Bytes) -> SqlResult<Option<Bytes>> {
     Ok(txn.get(vec![key.clone()], false).await?.pop().flatten())
 }
 
@@ -150,6 +150,34 @@ impl EngineSession {
             if let Some(roles) = logged(merged, "merge the record of roles").flatten() {
                 self.use_roles(roles);
             }
+        }
+    }
+
+    /// The same for its databases and settings, before a statement that changes one of them.
+    pub(super) async fn merge_newer_records(&mut self) {
+        // A transaction that has removed a role must find that role's new uses at its commit.
+        let may_merge = |open: &&mut TransactionState| {
+            open.is_read_committed()
+                && !open.scope.consulted.lock().is_empty()
+                && open.savepoints.is_empty()
+                && open
+                    .catalog
+                    .surveys
+                    .iter()
+                    .all(|survey| matches!(survey, Survey::Schema(_)))
+        };
+        let Some(open) = self.open.as_mut().filter(may_merge) else {
+            return;
+        };
+        logged(
+            self.engine.merge_databases(open).await,
+            "merge the records of databases",
+        );
+        if let Some(record) = self.context.directory.0.record() {
+            logged(
+                self.engine.merge_settings(open, record).await,
+                "merge the settings of roles",
+            );
         }
     }
 }

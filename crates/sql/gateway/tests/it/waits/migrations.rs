@@ -353,3 +353,161 @@ async fn a_restarted_statement_keeps_the_locks_on_its_many_objects() {
     );
     read_committed(&script).await;
 }
+
+/// Both change a role, so that the commit of `a` has a conflict, and is replayed.
+#[tokio::test]
+async fn a_replay_does_nothing_that_the_first_run_has_skipped() {
+    let cases = [
+        (
+            "DROP ROLE IF EXISTS r",
+            "CREATE ROLE r",
+            "to_regrole('r') IS NOT NULL",
+        ),
+        (
+            "DROP TABLE IF EXISTS x",
+            "CREATE TABLE x AS SELECT true",
+            "(TABLE x)",
+        ),
+        (
+            "DROP INDEX IF EXISTS i",
+            "CREATE INDEX i ON t (n)",
+            "to_regclass('i') IS NOT NULL",
+        ),
+        (
+            "DROP FUNCTION IF EXISTS f",
+            "CREATE FUNCTION f() RETURNS bool RETURN true",
+            "f()",
+        ),
+        (
+            "CREATE TABLE IF NOT EXISTS x ()",
+            "DROP TABLE x",
+            "to_regclass('x') IS NULL",
+        ),
+    ];
+    for mode in ["on", "off"] {
+        let mut script = format!("a: SET meridian.read_committed = {mode}");
+        for (index, (skipped, other, survives)) in cases.iter().enumerate() {
+            script += &format!(
+                "
+                a: BEGIN; {skipped}; CREATE ROLE a{index}
+                c: {other}; CREATE ROLE c{index}
+                a: COMMIT
+                a: SELECT {survives} AND to_regrole('a{index}') IS NOT NULL => t"
+            );
+        }
+        by_default(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replay_destroys_nothing_that_the_first_run_has_not() {
+    let (create, has_row) = ("CREATE TABLE s.x AS SELECT true", "(TABLE s.x)");
+    let cases = [
+        (
+            "DROP TABLE IF EXISTS s.x, s.y",
+            "CREATE TABLE s.x ()",
+            "NOT EXISTS (TABLE s.x)",
+        ),
+        ("DO 'BEGIN DROP TABLE IF EXISTS s.x; END'", create, has_row),
+        (
+            "CREATE TABLE IF NOT EXISTS s.x (); DROP TABLE s.x",
+            create,
+            has_row,
+        ),
+        ("CREATE TABLE IF NOT EXISTS s.x (); TRUNCATE s.x", create, has_row),
+        ("DROP SCHEMA s CASCADE", "CREATE VIEW s.x AS SELECT true", has_row),
+        (
+            "DROP VIEW s.v",
+            "DROP VIEW s.v; CREATE VIEW s.v AS SELECT true",
+            "(TABLE s.v)",
+        ),
+        (
+            "ALTER TABLE s.y DROP IF EXISTS a",
+            "ALTER TABLE s.y ADD a int",
+            "NOT EXISTS (SELECT a FROM s.y)",
+        ),
+        (
+            "ALTER TABLE s.y DROP CONSTRAINT IF EXISTS k, ADD b int",
+            "ALTER TABLE s.y ADD CONSTRAINT k CHECK (true)",
+            "EXISTS (SELECT FROM pg_constraint WHERE conname = 'k')",
+        ),
+        (
+            "DROP ROLE IF EXISTS r, g",
+            "CREATE ROLE r",
+            "to_regrole('r') IS NOT NULL",
+        ),
+    ];
+    let mut script = "a: CREATE ROLE g".to_owned();
+    for (change, other, survives) in cases {
+        script += &format!(
+            "
+            a: CREATE SCHEMA s; CREATE TABLE s.y (); CREATE VIEW s.v AS SELECT false
+            a: BEGIN; {change}; UPDATE t SET n = n + 1
+            c: {other}; UPDATE t SET n = n + 1
+            a: COMMIT => error 40001
+            c: SELECT {survives}; DROP SCHEMA s CASCADE => t"
+        );
+    }
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_drop_of_several_roles_passes_the_creation_of_one_that_it_has_skipped() {
+    let script = "
+        a: SET meridian.read_committed = on; CREATE ROLE g
+        a: BEGIN; DROP ROLE IF EXISTS r, g
+        c: CREATE ROLE r
+        a: COMMIT
+        a: SELECT to_regrole('r'), to_regrole('g') => r|NULL";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_schema_change_locks_its_objects_after_a_procedure_has_committed() {
+    let mut script =
+        "a: CREATE FUNCTION f() RETURNS int RETURN 1; CREATE TYPE e AS ENUM ('a'); CREATE SCHEMA s"
+            .to_owned();
+    for (first, second, answer) in [
+        ("DROP FUNCTION f", "DROP FUNCTION IF EXISTS f", ""),
+        (
+            "ALTER TYPE e ADD VALUE 'b'",
+            "ALTER TYPE e ADD VALUE IF NOT EXISTS 'b'",
+            "",
+        ),
+        (
+            "DROP TYPE e",
+            "CREATE TABLE kept (); BEGIN DROP TYPE e; EXCEPTION WHEN OTHERS THEN END",
+            "",
+        ),
+        ("CREATE TABLE s.x ()", "DROP SCHEMA s", "error 2BP01"),
+    ] {
+        script += &format!(
+            "
+            b: BEGIN; {first}
+            a: DO $$ BEGIN COMMIT; {second}; END $$ => waits
+            b: COMMIT
+            a resumes => {answer}"
+        );
+    }
+    read_committed(&(script + "\nb: TABLE kept")).await;
+}
+
+/// PostgreSQL waits too, but reports a name that was taken meanwhile as 23505.
+#[tokio::test]
+async fn a_procedure_that_has_committed_waits_for_names_and_holds_its_own() {
+    let script = "
+        a: SET meridian.read_committed = on; CREATE ROLE r
+        b: SET meridian.read_committed = on
+        c: SET meridian.read_committed = on
+        b: BEGIN; CREATE TABLE x ()
+        a: DO $$ BEGIN COMMIT; CREATE TABLE y (); CREATE TABLE IF NOT EXISTS x (); END $$ => waits
+        c: CREATE TABLE IF NOT EXISTS y () => waits
+        b: COMMIT
+        a resumes
+        c resumes
+        b: BEGIN; ALTER ROLE r RENAME TO former; CREATE ROLE r
+        a: DO $$ BEGIN COMMIT; ALTER ROLE r CREATEDB; END $$ => waits
+        b: COMMIT
+        a resumes => error 42704";
+    by_default(script).await;
+}

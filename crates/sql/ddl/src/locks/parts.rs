@@ -90,7 +90,7 @@ impl Ddl<'_> {
             ast::Ddl::Role(_) | ast::Ddl::DropOwned { .. } | ast::Ddl::ReassignOwned { .. }
                 if old.lock_id().is_some() =>
             {
-                self.lock_all_privileges(oid)
+                self.lock_own_row(oid)
             }
             // PostgreSQL stores the OID of a role, so a new name changes no object.
             ast::Ddl::Role(_) => {}

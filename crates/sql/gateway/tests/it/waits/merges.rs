@@ -1,6 +1,8 @@
 //! Schema changes that pass each other under READ COMMITTED, mostly without a replay.
 
-use super::script::{Sessions, read_committed};
+use tokio::time::sleep;
+
+use super::script::{Sessions, WAITS_APART, read_committed};
 
 /// Begins a transaction that cannot be replayed.
 const BEGIN: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s";
@@ -613,4 +615,106 @@ async fn a_drop_waits_for_a_new_user_that_locks_no_relation() {
             &format!("\na: {BEGIN}; {open}\nb: DROP {dropped} => waits\na: COMMIT\nb resumes => {answer}");
     }
     read_committed(&script).await;
+}
+
+/// In PostgreSQL, `a` does not wait, and so goes first too.
+#[tokio::test]
+async fn two_new_holders_of_a_type_change_it_one_after_the_other() {
+    let mut sessions = Sessions::by_default().await;
+    let script = "
+        a: SET meridian.read_committed = on; CREATE TYPE pair AS (a int)
+        b: SET meridian.read_committed = on
+        a: BEGIN; CREATE TABLE x (v pair); INSERT INTO x VALUES ('(1)')
+        b: BEGIN; CREATE TABLE y (v pair); INSERT INTO y (v.a) VALUES (2)
+        a: ALTER TYPE pair ADD ATTRIBUTE b int => waits";
+    sessions.run(script).await;
+    sleep(WAITS_APART).await;
+    let script = "
+        b: ALTER TYPE pair ADD ATTRIBUTE c int => waits
+        a resumes
+        a: COMMIT
+        b resumes
+        b: COMMIT; TABLE x; TABLE y => (1,,) (2,,)";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_new_holder_of_a_row_type_waits_for_a_change_of_its_table() {
+    let script = format!(
+        "
+        a: BEGIN; ALTER TABLE child ADD more int
+        b: {BEGIN}; CREATE TABLE x (v child[]) => waits
+        a: COMMIT
+        b resumes
+        a: LOCK child NOWAIT; SELECT 1 => 1
+        b: INSERT INTO x VALUES (ARRAY['(1,2,3)'::child]); COMMIT"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_transaction_that_has_changed_a_database_or_settings_sees_those_of_others() {
+    beside_optimistic(&format!(
+        "
+        a: {BEGIN}; RELEASE s; ALTER DATABASE meridian SET work_mem = 999; ALTER ROLE r SET work_mem = 999
+        b: GRANT CREATE ON DATABASE meridian TO r, g; ALTER ROLE r IN DATABASE meridian SET work_mem = 888
+        a: GRANT SELECT ON ALL TABLES IN SCHEMA public TO g
+        a: REVOKE CREATE ON DATABASE meridian FROM r; ALTER ROLE r IN DATABASE meridian SET lock_timeout = 777
+        b: COMMENT ON DATABASE meridian IS 'kept'
+        a: COMMIT
+        a: SELECT has_database_privilege(name, 'meridian', 'CREATE') FROM unnest(ARRAY['r', 'g']) name => f t
+        a: SELECT sum(cardinality(setconfig)) FROM pg_db_role_setting => 4
+        a: SELECT description FROM pg_shdescription WHERE description = 'kept' => kept"
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_merged_database_keeps_no_privilege_for_the_old_name_of_a_role() {
+    beside_optimistic(&format!(
+        "
+        a: {BEGIN}; RELEASE s; ALTER DATABASE meridian SET work_mem = 999; ALTER ROLE r RENAME TO former
+        b: GRANT CREATE ON DATABASE meridian TO r
+        a: ALTER DATABASE meridian SET work_mem = 888; COMMIT => error 40001"
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_grant_for_a_column_passes_the_changes_of_roles_in_its_table() {
+    let setup = "CREATE ROLE k0; CREATE ROLE k1; CREATE ROLE k2; CREATE ROLE k3; CREATE ROLE k4; \
+        GRANT ALL ON t TO k1, k2, k3; ALTER TABLE child OWNER TO k4";
+    let cases = [
+        [
+            "DROP OWNED BY k1",
+            "GRANT SELECT (n) ON t TO k0",
+            "has_column_privilege('k0', 't', 'n', 'SELECT') AND NOT has_table_privilege('k1', 't', 'SELECT')",
+        ],
+        [
+            "GRANT SELECT (u) ON t TO k0",
+            "DROP OWNED BY k2",
+            "has_column_privilege('k0', 't', 'u', 'SELECT') AND NOT has_table_privilege('k2', 't', 'SELECT')",
+        ],
+        [
+            "ALTER ROLE k3 RENAME TO k5",
+            "GRANT UPDATE (n) ON t TO k0",
+            "has_column_privilege('k0', 't', 'n', 'UPDATE') AND has_table_privilege('k5', 't', 'SELECT')",
+        ],
+        [
+            "GRANT UPDATE (u) ON t TO k5",
+            "ALTER ROLE k5 RENAME TO k6",
+            "EXISTS (SELECT FROM pg_attribute WHERE attrelid = 't'::regclass AND attacl::text LIKE '%k6=w/%')",
+        ],
+        [
+            "REASSIGN OWNED BY k4 TO k1",
+            "GRANT SELECT (id) ON child TO k0",
+            "EXISTS (SELECT FROM pg_tables WHERE tableowner = 'k1') AND has_column_privilege('k0', 'child', 'id', 'SELECT')",
+        ],
+        [
+            "GRANT SELECT (parent) ON child TO k0",
+            "REASSIGN OWNED BY k1 TO k2",
+            "EXISTS (SELECT FROM pg_tables WHERE tableowner = 'k2') AND has_column_privilege('k0', 'child', 'parent', 'SELECT')",
+        ],
+    ];
+    overtake(setup, &cases).await;
 }

@@ -3,6 +3,7 @@
 //! No commit writes the key of a name or dependency, so the request watches the catalog's guard.
 //! Unrelated changes write that too, and must not make a long statement run again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_executor::{Waiting, lock_on, sequence_lock, table_lock};
@@ -10,6 +11,7 @@ use meridian_sql_ir::catalog::{Catalog, ObjectLocks, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
 
 use super::follows_table;
@@ -89,8 +91,9 @@ impl TransactionState {
     }
 
     /// Before a change of attributes takes its `locks`, waits for those who give the type's values
-    /// a new place. They may go on to write its tables, or to change it too.
-    async fn outlast_new_holders(
+    /// a new place. They may go on to write its tables, or to change it too. The new holder of a row
+    /// type likewise waits for a change of that table.
+    async fn await_users_of_types(
         &self,
         change: &Change<'_>,
         locks: &[Lock],
@@ -102,10 +105,54 @@ impl TransactionState {
             .map(|old| lock_on(keys::dependency(old.oid()), LockMode::Share))
             .filter(|lock| locks.contains(lock) && !self.scope.held.has(lock))
             .collect();
-        if types.is_empty() || !Feature::OnlineChanges.is_enabled(&*self.txn) {
+        let held = &self.scope.held;
+        let mut own = Vec::from_iter(
+            types
+                .iter()
+                .map(|lock| lock_on(lock.key.0.clone(), LockMode::RowExclusive)),
+        );
+        own.retain(|lock| held.has(lock));
+        let awaited = [types, self.new_row_types(change)].concat();
+        if awaited.is_empty() || !Feature::OnlineChanges.is_enabled(&*self.txn) {
             return Ok(());
         }
-        Box::pin(self.scope.held.wait_for_holders(types, waiting)).await
+        match Box::pin(held.wait_for_holders(awaited.clone(), waiting)).await {
+            // Two holders both change the type. This one lets the other go first, and a replay then
+            // gives its own values the new fields.
+            Err(error)
+                if error.code == state::DEADLOCK_DETECTED
+                    && !own.is_empty()
+                    && self.log.obstacle().is_none() =>
+            {
+                held.release(&own, 0).await;
+                Box::pin(held.wait_for_holders(awaited, waiting)).await
+            }
+            waited => waited,
+        }
+    }
+
+    /// The locks on the tables and views whose row types a change has given a new place. As in
+    /// PostgreSQL, it waits for them but does not keep them.
+    fn new_row_types(&self, change: &Change<'_>) -> Vec<Lock> {
+        let mut relations = BTreeSet::new();
+        for new in self.catalog.differing(change.earlier) {
+            let old = change.earlier.object(new.oid());
+            let known = change
+                .earlier
+                .nested_types(old.into_iter().flat_map(|old| old.used_types()));
+            let types = self.catalog.nested_types(new.used_types());
+            relations.extend(
+                types
+                    .difference(&known)
+                    .filter_map(|ty| self.catalog.type_holder(*ty)),
+            );
+        }
+        let shared = relations
+            .into_iter()
+            .filter_map(|oid| lock_target(&self.before, oid));
+        shared
+            .map(|(storage, _)| table_lock(storage, LockMode::AccessShare))
+            .collect()
     }
 
     /// [`Self::take_with_index_ids`] with those locks. They make the grant newer than the snapshot
@@ -120,7 +167,7 @@ impl TransactionState {
         is_concurrent: bool,
     ) -> SqlResult<Option<Grant>> {
         let all = self.with_object_locks(locks.clone(), change);
-        self.outlast_new_holders(change, &all, waiting).await?;
+        self.await_users_of_types(change, &all, waiting).await?;
         locks.retain(|lock| !self.scope.held.has(lock));
         let mut with_guard = watched.clone();
         with_guard.push(KeyRange::point(Key(keys::catalog_guard())));

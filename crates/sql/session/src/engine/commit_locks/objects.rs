@@ -91,8 +91,8 @@ impl TransactionState {
     }
 
     /// Before a change of attributes takes its `locks`, waits for those who give the type's values
-    /// a new place. They may go on to write its tables, or to change it too. The new holder of a row
-    /// type likewise waits for a change of that table.
+    /// a new place. They may go on to write its tables, or to change it too. The new holder of a
+    /// row type likewise waits for a change of that table.
     async fn await_users_of_types(
         &self,
         change: &Change<'_>,

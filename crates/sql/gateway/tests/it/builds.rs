@@ -5,7 +5,7 @@
 //! hold exactly the entries of an index that is created when nobody writes.
 
 mod conflicts;
-mod sorted;
+pub mod sorted;
 mod watched;
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const ONE_TABLE: Layout = Layout {
     ..Layout::WITHOUT_SQL
 };
 
-fn engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
+pub fn engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
     let options = Options {
         index_rows: 7,
         ..Options::default()
@@ -45,7 +45,7 @@ async fn empty(cluster: &Embedded) -> impl Fn() -> ClientStore {
     move || ClientStore::new(client.clone())
 }
 
-async fn run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<Vec<Datum>>> {
+pub async fn run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<Vec<Datum>>> {
     let mut rows = Vec::new();
     for statement in session.parse(text)? {
         let prepared = session.prepare(&statement, &[]).await?;

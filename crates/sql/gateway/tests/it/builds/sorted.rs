@@ -29,7 +29,7 @@ const WRITE: &str = "DELETE FROM t WHERE id % 7 = 0; UPDATE t SET a = a + 200 WH
     UPDATE t SET b = 9 WHERE id % 7 = 2; UPDATE t SET id = -id WHERE id = 3;
     INSERT INTO t VALUES (500, 0, 0); UPDATE t SET c = 'new'";
 
-fn sorting_engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
+pub fn sorting_engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
     let options = Options {
         temp_space: Some(TempSpace::in_memory(1 << 20)),
         transactions: Thresholds {
@@ -77,9 +77,9 @@ impl Store for HeldChunks {
 }
 
 /// Leaves its layers unfolded, like a process that dies after their publication.
-struct NoFolds(Arc<ClientStore>);
+pub struct NoFolds(pub Arc<ClientStore>);
 
-async fn has_layer(store: &ClientStore) -> bool {
+pub async fn has_layer(store: &ClientStore) -> bool {
     let txn = store.begin(Begin::only_reading()).await.unwrap();
     let found = txn.get(vec![keys::layers()], false).await.unwrap();
     !listed_layers(found[0].as_ref()).unwrap().is_empty()

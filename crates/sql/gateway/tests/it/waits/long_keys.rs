@@ -1,11 +1,17 @@
 //! Rows whose primary keys differ only after 1,500 bytes.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use meridian_sql::catalog::keys;
+use meridian_sql::error::state;
 use meridian_sql::store::{Begin, Store, Transaction, last_key};
 use meridian_sql_gateway::ClientStore;
 
 use super::script::{Sessions, read_committed};
+use crate::builds::sorted::{NoFolds, has_layer, sorting_engine};
+use crate::builds::{engine, run};
+use crate::embedded::{Embedded, Layout};
 use crate::nodes::answer;
 
 /// `key(n)` is the primary key of the row with the id `n`. No key sorts after that of row 2.
@@ -155,7 +161,11 @@ impl OlderNode {
     async fn beside(sessions: &mut Sessions) -> Self {
         sessions.cluster().relay.set_version(15);
         sessions.run(TABLES).await;
-        let store = ClientStore::new(sessions.cluster().store());
+        Self::of(&sessions.cluster()).await
+    }
+
+    async fn of(cluster: &Embedded) -> Self {
+        let store = ClientStore::new(cluster.store());
         let reader = store.begin(Begin::only_reading()).await.unwrap();
         let last = last_key(&*reader, keys::table(0).0, keys::table(u32::MAX).0).await;
         let (start, end) = keys::entries(keys::storage(&last.unwrap().unwrap()).unwrap(), 1);
@@ -210,6 +220,38 @@ async fn a_commit_below_version_16_finds_the_guards_and_markers_of_older_nodes()
             );
             sessions.run(RESTORE).await;
         }
+    }
+}
+
+/// Beside a layer, a commit replaces its check of the table's markers by those of its rows.
+#[tokio::test]
+async fn a_commit_beside_a_layer_finds_the_markers_of_older_nodes() {
+    for (version, is_key_share, is_conflict) in [(15, false, true), (15, true, false), (16, false, false)] {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        cluster.relay.set_version(version);
+        let store = || NoFolds(Arc::new(ClientStore::new(cluster.relay.client())));
+        let mut writer = engine(store(), 0).session("me", &[]).unwrap();
+        let mut other = sorting_engine(store(), 0).session("me", &[]).unwrap();
+        let more_rows = MORE_ROWS.replace("10100", "200");
+        for statement in ["CREATE TABLE child (id int)", TABLES, &more_rows] {
+            run(&mut writer, &statement.replace("c: ", ";")).await.unwrap();
+        }
+        let older = OlderNode::of(&cluster).await;
+        let layer = "INSERT INTO long SELECT generate_series(1000, 1200)";
+        run(&mut other, layer).await.unwrap();
+        let open = format!("BEGIN; {}; SELECT count(*) FROM child", on(UPDATE_MANY, 2));
+        run(&mut writer, &open).await.unwrap();
+        run(&mut other, SPOIL).await.unwrap();
+        let marker = older.key(b"s", &[u8::from(is_key_share); 9]);
+        let txn = older.begin().await;
+        txn.delete(marker).await.unwrap();
+        txn.commit().await.unwrap();
+        assert!(has_layer(&older.store).await);
+        assert_eq!(
+            run(&mut writer, "COMMIT").await.err().map(|error| error.code),
+            is_conflict.then_some(state::SERIALIZATION_FAILURE),
+            "{version} {is_key_share}"
+        );
     }
 }
 

@@ -324,12 +324,7 @@ impl ExecutionContext {
         if waits {
             self.wait_for(queued.clone(), traces(name), env).await?;
         } else if self
-            .try_for(
-                queued.clone(),
-                traces(name),
-                (1, false),
-                Waiting::requested(&env.context),
-            )
+            .try_after_writes(queued.clone(), traces(name), (1, false), env)
             .await?
             .taken
             .is_empty()

@@ -12,7 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use crate::sort::HashKey;
 use crate::spill::{Tape, TapeWriter};
 use crate::triggers::EventLog;
-use crate::{BATCH_BYTES, CheckKind, ConstraintModes, ExecutionContext, PendingCheck, pause};
+use crate::{BATCH_BYTES, CheckKind, ConstraintModes, ExecutionContext, PendingCheck, Place, pause};
 
 /// About so many checks run together, and so many stay in memory.
 pub(crate) const CHUNK_CHECKS: usize = 4_096;
@@ -40,12 +40,19 @@ struct Segment {
 }
 
 impl PendingCheck {
-    /// As a row: its kind, its table, its constraint, the number of its values, these, and the key.
+    /// As a row: its kind, its table, its constraint, its place, the number of its values, these,
+    /// and the key.
     fn write(&self, tape: &mut TapeWriter) -> SqlResult<()> {
         let (table, key) = self.id;
         let count = Datum::Int8(self.values.len().try_into().unwrap_or_default());
         let kind = Datum::Int4(self.kind as i32);
-        let head = [kind, Datum::Oid(table), Datum::Oid(key), count];
+        let head = [
+            kind,
+            Datum::Oid(table),
+            Datum::Oid(key),
+            self.place.to_datum(),
+            count,
+        ];
         tape.push(head.iter().chain(&self.values).chain(&self.row))
             .map(drop)
     }
@@ -57,6 +64,7 @@ impl PendingCheck {
                 Datum::Int4(kind),
                 Datum::Oid(table),
                 Datum::Oid(key),
+                place,
                 Datum::Int8(count),
             ],
             rest,
@@ -71,6 +79,7 @@ impl PendingCheck {
             id: (*table, *key),
             values: values.to_vec(),
             row: row.to_vec(),
+            place: Place::from_datum(place),
         })
     }
 }
@@ -250,7 +259,10 @@ impl ExecutionContext {
                     self.transaction.constraints.lock(),
                     self.transaction.deferred.lock(),
                 );
-                deferred.extend(checks.extract_if(.., |check| modes.defers(check, &env.catalog)));
+                let later = checks.extract_if(.., |check| modes.defers(check, &env.catalog));
+                // The places of different statements have no order.
+                let place = Place::default();
+                deferred.extend(later.map(|check| PendingCheck { place, ..check }));
                 deferred.limit(self, env)?;
             }
             self.check(self.postpone(checks, env)?, env).await?;

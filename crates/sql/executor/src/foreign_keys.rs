@@ -20,7 +20,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use super::ExecutionContext;
 use super::duplicates::{shown, violation};
 use super::key_types::KeyTypes;
-use super::locks::has_firm_locks;
+use super::locks::{Place, has_firm_locks};
 use super::parents::referenced_keys;
 use super::referring::{Search, Source};
 use super::rows::row_key;
@@ -39,6 +39,8 @@ pub struct PendingCheck {
     pub values: Row,
     /// For [`CheckKind::Parent`], the primary key of the referencing row.
     pub row: Row,
+    /// The place of the written row, which orders the locks of its statement.
+    pub place: Place,
 }
 
 /// What a [`PendingCheck`] requires of its values.
@@ -65,6 +67,7 @@ impl PendingCheck {
             id,
             values,
             row: Row::new(),
+            place: Place::default(),
         }
     }
 
@@ -127,7 +130,7 @@ impl Writer<'_> {
     }
 
     /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
-    pub(crate) fn check_parents(&mut self, old: Option<&Row>, row: &Row) {
+    pub(crate) fn check_parents(&mut self, old: Option<&Row>, row: &Row, place: Place) {
         self.check_deferrable(old, row);
         self.check_exclusions(old, row);
         for key in &self.table.foreign_keys {
@@ -143,6 +146,7 @@ impl Writer<'_> {
                 id: (self.table.oid, key.oid),
                 values: new,
                 row: values_of(&self.table, primary.map(|part| part.column), row),
+                place,
             });
         }
     }
@@ -220,6 +224,7 @@ impl ExecutionContext {
                 id: (child.oid, key.oid),
                 values: values(&row, &referring),
                 row: values(&row, &primary),
+                place: Place::default(),
             });
         }
         checks.retain(|check| !key.is_exempt(&check.values));

@@ -8,6 +8,7 @@
 //! | `demand` | how many rows it locks at a time |
 //! | `candidates` | the rows that it leaves for a cursor to lock |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
+//! | `turns` | the order of those that foreign keys and AFTER triggers take |
 //! | `speculative` | those of them that ON CONFLICT must not hold while it waits |
 //! | `unawaited` | those of them that a statement need not await |
 //! | `group` | one request for those of several statements |
@@ -26,6 +27,7 @@ mod removers;
 mod rows;
 mod speculative;
 mod tentative;
+mod turns;
 mod unawaited;
 pub(crate) mod view;
 mod writes;
@@ -33,6 +35,7 @@ mod writes;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use futures::future::try_join3;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::likeliest_key;
@@ -48,6 +51,8 @@ pub use self::group::NeededLocks;
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
 pub(crate) use self::removers::Obstacle;
+pub use self::turns::Place;
+pub(crate) use self::turns::{LAST_TURN, Places, Step, Turns};
 pub use self::unawaited::{Premises, Reference, blind_insert};
 pub use self::writes::Handling;
 pub(crate) use self::writes::WriteLocks;
@@ -234,9 +239,52 @@ impl ExecutionContext {
         }
     }
 
+    /// [`Self::try_for`] for locks that the client has asked for. Those of the statement's earlier
+    /// writes are tried in the same round trip. If one is busy, it waits for them first.
+    pub(crate) async fn try_after_writes(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        choice: (usize, bool),
+        env: &Env,
+    ) -> SqlResult<Grant> {
+        let (held, requested) = (&self.transaction.held, Waiting::requested(&env.context));
+        let (mut earlier, mut of_writes) = (Vec::new(), Vec::new());
+        let (mut rows, mut skipped) = (Vec::new(), Vec::new());
+        if self.locking.is_read_committed && self.locking.snapshot.is_some() && !self.is_repeated {
+            let mut new = locks.clone();
+            held.retain_uncovered(&mut new, requested.tenure);
+            if !new.is_empty() {
+                rows = self.prepend_write_locks(&mut earlier, &mut of_writes, env);
+                skipped = self.take_skipped(&earlier, |storage| self.is_shared_table(storage, env));
+            }
+        }
+        if earlier.is_empty() && skipped.is_empty() {
+            return self.try_for(locks, watched, choice, requested).await;
+        }
+        // Two concurrent requests must not name the same lock.
+        let mut seen = BTreeSet::from_iter(locks.iter().cloned());
+        let mut others = earlier.clone();
+        others.retain(|lock| seen.insert(lock.clone()));
+        let (mark, all) = (held.mark(), (others.len(), false));
+        let (_, grant, busy) = Box::pin(try_join3(
+            self.try_for(others, of_writes.clone(), all, Waiting::of(&env.context)),
+            self.try_for(locks.clone(), watched.clone(), choice, requested),
+            self.busy_obstacles(skipped, self.attempt == 0, env),
+        ))
+        .await?;
+        if busy.is_empty() && earlier.iter().all(|lock| held.has(lock)) {
+            return Ok(grant);
+        }
+        held.release(&Vec::from_iter(seen), mark).await;
+        Box::pin(self.await_busy(busy, env)).await?;
+        Box::pin(self.take_earlier(&rows, earlier, of_writes, env)).await?;
+        self.try_for(locks, watched, choice, requested).await
+    }
+
     /// Takes up to `wanted` free locks, and returns their positions. A replay finds only those
     /// free that the first run has taken. `only_unchanged`: skips outdated keys too.
-    pub(crate) async fn try_for(
+    async fn try_for(
         &self,
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
@@ -351,7 +399,7 @@ impl ExecutionContext {
             return self.wait_as(locks, watched, waiting, env).await;
         }
         let all = locks.len();
-        let Grant { taken, .. } = self.try_for(locks, watched, (all, false), waiting).await?;
+        let Grant { taken, .. } = self.try_after_writes(locks, watched, (all, false), env).await?;
         let mut missing = tables.iter().enumerate().filter(|(at, _)| !taken.contains(at));
         missing.next().map_or(Ok(()), |(_, (storage, name))| {
             Err(self.not_available("relation", name, &keys::table_version(*storage)))

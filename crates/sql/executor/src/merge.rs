@@ -1,7 +1,7 @@
 //! MERGE: gives each row of the join to the first clause that applies.
 //!
 //! Unless row triggers or routines can tell in which order the rows of a chunk are written, those
-//! of each command are written together.
+//! of each command are written together. Their locks keep the order of the join.
 
 use std::sync::Arc;
 
@@ -33,6 +33,8 @@ struct Merger<'m, 'r> {
     results: &'m mut Results<'r>,
     clauses: &'m [MergeClause],
     assigned: Vec<usize>,
+    /// It locks its writes, and these follow another order than the join.
+    keeps_order: bool,
     /// The keys that the updated and deleted rows had.
     affected: KeySet,
     inserted: Vec<Row>,
@@ -61,6 +63,7 @@ impl<'r> Writer<'r> {
             results,
             clauses,
             assigned: updated_columns(clauses),
+            keeps_order: run.locking.locks_writes && !is_single,
             affected: KeySet::new(run, &env),
             inserted: Vec::new(),
             updated: Vec::new(),
@@ -122,6 +125,7 @@ impl<'m> Merger<'m, '_> {
                 for (_, value) in &clause.set {
                     new.push(run.eval(value, &row, &env).await?);
                 }
+                self.keep_order(None, Some(&mut new));
                 self.held.add(size::owned_row(&new))?;
                 self.inserted.push(new);
             }
@@ -134,13 +138,14 @@ impl<'m> Merger<'m, '_> {
                     let value = run.eval(value, &row, &env).await?;
                     row.push(value);
                 }
-                if let Some(new) = self.writer.assigned(&row, &clause.set, self.results).await? {
+                if let Some(mut new) = self.writer.assigned(&row, &clause.set, self.results).await? {
                     self.writer.reach(&row, Some(new.as_slice()))?;
                     self.results.check_views(&new, self.writer).await?;
                     self.affected.add(&key)?;
                     self.held
                         .add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;
                     row.truncate(width);
+                    self.keep_order(Some(&row), Some(&mut new));
                     self.updated.push((row, new));
                 }
             }
@@ -153,11 +158,18 @@ impl<'m> Merger<'m, '_> {
                 if self.writer.may_delete(&row).await? {
                     self.writer.reach(&row, None)?;
                     self.affected.add(&key)?;
+                    self.keep_order(Some(&row), None);
                     self.deleted.push(row);
                 }
             }
         }
         Ok(())
+    }
+
+    fn keep_order(&mut self, old: Option<&Row>, new: Option<&mut Row>) {
+        if self.keeps_order {
+            self.writer.keep_order(old, new, &self.assigned);
+        }
     }
 
     /// The key of a row that the statement has not changed yet.
@@ -185,6 +197,7 @@ impl<'m> Merger<'m, '_> {
             let rows = std::mem::take(&mut self.inserted);
             self.writer.insert(rows, None, self.results).await?;
         }
+        self.writer.placed.clear();
         self.held.clear();
         Ok(())
     }

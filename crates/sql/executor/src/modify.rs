@@ -19,6 +19,7 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::chunks::CHUNK_BYTES;
+use crate::locks::LAST_TURN;
 use crate::merge::updated_columns;
 use crate::prefetch::correlated_plans;
 use crate::scan::reads_one_row;
@@ -81,6 +82,7 @@ impl ExecutionContext {
                 boxed(|| self.fire_after(&env)).await?;
             }
         }
+        self.reach_turn(LAST_TURN);
         if modify.sets_tag {
             self.affected.store(modifier.results.count, Ordering::Relaxed);
         }

@@ -11,6 +11,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use super::ExecutionContext;
 use super::foreign_keys::{CheckKind, PendingCheck, resolve};
 use super::key_types::KeyTypes;
+use super::locks::{Place, Places, Step};
 use super::rows::{as_stored, index_key, row_key_of};
 use super::write::Writer;
 
@@ -23,9 +24,11 @@ const MAX_EARLY: usize = 256;
 impl Writer<'_> {
     /// Queues the checks of rows that an INSERT will write, unless it fails. Takes out those that
     /// need not wait for its end: it removes no row, so a referenced one that exists now will stay.
-    pub(crate) fn early_checks(&mut self, rows: &[Row]) -> Vec<PendingCheck> {
+    pub(crate) fn early_checks(&mut self, rows: &[Row], places: &Places) -> Vec<PendingCheck> {
         let known = self.checks.recent.len();
-        rows.iter().for_each(|row| self.check_parents(None, row));
+        for (position, row) in rows.iter().enumerate() {
+            self.check_parents(None, row, places.at(position));
+        }
         self.queued += self.checks.recent.len() - known;
         if self.queued > MAX_EARLY
             || self.run.snapshot.is_active()
@@ -63,7 +66,13 @@ impl ExecutionContext {
         env: &Env,
     ) -> SqlResult<Vec<Option<Bytes>>> {
         let mut wanted = wanted_parents(checks, env)?;
-        let values = if wanted.len() + others.len() <= CHUNK {
+        let is_one_batch = wanted.len() + others.len() <= CHUNK;
+        if self.locking.locks_writes {
+            // The rows are locked in the order of their checks.
+            let group = |parent: &Wanted<'_>| (!is_one_batch).then_some(parent.foreign_key);
+            wanted.sort_unstable_by_key(|parent| (group(parent), parent.checks.first().copied()));
+        }
+        let values = if is_one_batch {
             self.read_parents(&mut wanted, others, env).await?
         } else {
             let mut reads = vec![self.read_parents(&mut [], others, env)];
@@ -102,6 +111,7 @@ impl ExecutionContext {
             let mut found = self.txn.get(keys, false).await?.into_iter();
             values.extend(found.by_ref().take(count));
             for (parent, value) in batch.iter_mut().zip(found) {
+                let first = self.next_wanted();
                 parent.exists = self
                     .keep_parent(
                         parent.foreign_key,
@@ -112,6 +122,9 @@ impl ExecutionContext {
                         env,
                     )
                     .await?;
+                if parent.place != Place::default() {
+                    self.hold_back(first, |_| (parent.place, Step::Check));
+                }
             }
         }
         Ok(values)
@@ -230,6 +243,8 @@ struct Wanted<'a> {
     key: Bytes,
     /// The positions of the checks that need the row.
     checks: Vec<usize>,
+    /// The first of their places.
+    place: Place,
     exists: bool,
 }
 
@@ -259,9 +274,11 @@ fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wa
                 index: table.unique_over(&foreign.to_columns).unwrap_or_default(),
                 key,
                 checks: Vec::new(),
+                place: check.place,
                 exists: false,
             });
             parent.checks.push(position);
+            parent.place = parent.place.min(check.place);
         }
     }
     Ok(wanted.into_values().collect())

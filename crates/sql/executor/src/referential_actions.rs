@@ -3,9 +3,10 @@
 //! Actions are queued, and run breadth-first at the end of the statement. So a long chain of
 //! cascades needs no stack. As in PostgreSQL, each is a statement of the referencing table's owner.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_sql_ir::catalog::{Action, Event, ForeignKey, Table};
 use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::plan::TableRules;
@@ -14,13 +15,14 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use super::checks::CHUNK_CHECKS;
 use super::foreign_keys::{CheckKind, PendingCheck, positions, resolve, values};
 use super::key_types::{KeyTypes, unpad};
+use super::locks::{LAST_TURN, Place, Places, Step};
 use super::referring::{Search, Source};
 use super::rows::encode_value;
 use super::sort::HashKey;
 use super::spill::Spool;
 use super::triggers::Triggers;
 use super::write::Writer;
-use super::{Acting, pause};
+use super::{Acting, ExecutionContext, pause};
 
 /// The actions that have yet to run.
 #[derive(Default)]
@@ -42,8 +44,35 @@ struct PendingAction {
     key: (Oid, Oid),
     is_update: bool,
     /// The referenced values that are gone, and after an update what has replaced them. A value is
-    /// replaced only once in an action, so no row is changed twice by it.
+    /// replaced only once in an action, so no row is changed twice by it. The place of the
+    /// referenced row follows.
     values: Spool,
+}
+
+/// What a chunk of an action says about each of the values that are gone.
+#[derive(Default)]
+struct Changes {
+    replacements: HashMap<HashKey, Row>,
+    /// Empty unless the statement locks its writes.
+    places: HashMap<HashKey, Place>,
+}
+
+impl Changes {
+    /// Leaves only those values in the chunk.
+    fn split(chunk: &mut [Row], is_update: bool, run: &ExecutionContext) -> Self {
+        let mut changes = Self::default();
+        for values in chunk {
+            let place = Place::from_datum(&values.pop().unwrap_or_default());
+            if is_update {
+                let new = values.split_off(values.len() / 2);
+                changes.replacements.insert(HashKey(values.clone()), new);
+            }
+            if run.locking.locks_writes {
+                changes.places.insert(HashKey(values.clone()), place);
+            }
+        }
+        changes
+    }
 }
 
 fn kind_of(key: &ForeignKey, is_update: bool) -> Action {
@@ -64,47 +93,55 @@ type Bound = (Arc<Table>, Arc<TableRules>);
 
 impl Writer<'_> {
     /// Queues what happens to the rows that refer to deleted ones.
-    pub(crate) fn children_of_deleted(&mut self, rows: &[Row]) -> SqlResult<()> {
+    pub(crate) fn children_of_deleted(&mut self, rows: &[Row], places: &Places) -> SqlResult<()> {
         let catalog = self.env.catalog.clone();
         for (child, key) in catalog.references_to(self.table.oid) {
             let positions = positions(&self.table, &key.to_columns);
-            let old = rows.iter().map(|row| values(row, &positions));
-            let gone = old.filter(|old| is_referable(old)).map(|old| (old, Row::new()));
-            self.queue(child, key, false, gone)?;
+            let old = rows.iter().map(|row| (values(row, &positions), Row::new()));
+            self.queue(child, key, false, old, places)?;
         }
         Ok(())
     }
 
     /// Queues what happens to the rows that refer to updated ones.
-    pub(crate) fn children_of_updated(&mut self, changes: &[(Row, Row)]) -> SqlResult<()> {
+    pub(crate) fn children_of_updated(&mut self, changes: &[(Row, Row)], places: &Places) -> SqlResult<()> {
         let catalog = self.env.catalog.clone();
         for (child, key) in catalog.references_to(self.table.oid) {
             let positions = positions(&self.table, &key.to_columns);
             let changed = changes
                 .iter()
-                .map(|(old, new)| (values(old, &positions), values(new, &positions)))
-                .filter(|(old, new)| is_referable(old) && !is_identical(old, new));
-            self.queue(child, key, true, changed)?;
+                .map(|(old, new)| (values(old, &positions), values(new, &positions)));
+            self.queue(child, key, true, changed, places)?;
         }
         Ok(())
     }
 
+    /// `rows`: the old and the new referenced values of each written row.
     fn queue(
         &mut self,
         child: &Table,
         key: &ForeignKey,
         is_update: bool,
-        changed: impl Iterator<Item = (Row, Row)>,
+        rows: impl Iterator<Item = (Row, Row)>,
+        places: &Places,
     ) -> SqlResult<()> {
-        let mut changed = changed.peekable();
+        let mut changed = rows
+            .enumerate()
+            .filter(|(_, (old, new))| is_referable(old) && !(is_update && is_identical(old, new)))
+            .peekable();
         if changed.peek().is_none() || !self.enforces(key) {
             return Ok(());
         }
-        for (mut values, new) in changed {
+        for (position, (mut values, new)) in changed {
             unpad(&self.table, key, &mut values);
             let (kind, id) = (kind_of(key, is_update), (child.oid, key.oid));
             if !matches!(kind, Action::Restrict | Action::NoAction) {
-                self.add_action(id, is_update, values.iter().cloned().chain(new).collect())?;
+                let place = [places.at(position).to_datum()];
+                self.add_action(
+                    id,
+                    is_update,
+                    values.iter().cloned().chain(new).chain(place).collect(),
+                )?;
             }
             let check = |kind| PendingCheck::new(kind, id, values);
             match kind {
@@ -204,6 +241,11 @@ impl Writer<'_> {
             None => Triggers::arm((&table, &rules), &[Event::Delete], &[], &owner),
         };
         let is_row_by_row = exprs().any(|expr| env.catalog.calls_observer(expr));
+        if is_row_by_row || triggers.as_deref().is_some_and(Triggers::fire_before) {
+            // A routine may ask for a lock, which must not overtake those of the earlier actions.
+            run.reach_turn(LAST_TURN);
+        }
+        let (first_lock, referring) = (run.next_wanted(), positions(child, &key.columns));
         if let Some(triggers) = &triggers {
             triggers.begin(run).await?;
         }
@@ -218,11 +260,12 @@ impl Writer<'_> {
             if !is_last && view.is_none() && !matches!(effect, Effect::Delete) {
                 view = Some(run.frozen_view()?);
             }
-            let mut replacements = HashMap::new();
-            for values in old.iter_mut().filter(|_| action.is_update) {
-                let new = values.split_off(values.len() / 2);
-                replacements.insert(HashKey(values.clone()), new);
-            }
+            let Changes { replacements, places } = Changes::split(&mut old, action.is_update, run);
+            let last = places.values().max().copied();
+            let cause_of = |row: &Row| {
+                let referenced = types.referenced(&values(row, &referring), &env.context);
+                places.get(&HashKey(referenced)).copied().or(last)
+            };
             let search = Search::referenced(child, key, &types, &old);
             let source = Source {
                 view: view.as_deref(),
@@ -230,7 +273,7 @@ impl Writer<'_> {
             };
             let (mut found, mut is_found) = (run.chunks(run.referring(&search, source, &env), &env), false);
             while !is_found {
-                let rows;
+                let mut rows;
                 (rows, is_found) = found.next().await?;
                 if rows.is_empty() {
                     break;
@@ -245,9 +288,16 @@ impl Writer<'_> {
                         writer.insert(new)
                     }
                 };
+                let causes = writer.place_children(&mut rows, cause_of)?;
                 writer
                     .act(&effect, rows, (&types, &replacements), !(is_last && is_found))
                     .await?;
+                // The other locks of a row follow its own.
+                let mut cause = causes.values().min().copied().unwrap_or_default();
+                run.hold_back(first_lock, |lock| {
+                    cause = causes.get(&lock.key.0).copied().unwrap_or(cause);
+                    (cause, Step::Action(key.oid))
+                });
                 pause().await;
             }
         }
@@ -259,6 +309,26 @@ impl Writer<'_> {
             Some(triggers) => triggers.end(run).await,
             None => Ok(()),
         }
+    }
+
+    /// Puts the rows that an action has found in the order of the rows that they refer to, and
+    /// returns the places of those by the keys of these.
+    fn place_children(
+        &mut self,
+        rows: &mut [Row],
+        cause_of: impl Fn(&Row) -> Option<Place>,
+    ) -> SqlResult<BTreeMap<Bytes, Place>> {
+        let mut causes = BTreeMap::new();
+        if self.run.locking.locks_writes {
+            self.placed.clear();
+            rows.sort_by_cached_key(&cause_of);
+            for row in &*rows {
+                let (key, cause) = (self.key(row)?, cause_of(row).unwrap_or_default());
+                self.placed.insert(key.clone(), self.run.turns.caused_by(cause));
+                causes.insert(key, cause);
+            }
+        }
+        Ok(causes)
     }
 
     /// The writers of a statement's actions take turns in adding to its queues.

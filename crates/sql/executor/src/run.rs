@@ -19,7 +19,7 @@ use crate::cache::ResultCache;
 use crate::checks::PostponedChecks;
 use crate::counts::RowChanges;
 use crate::cte::Ctes;
-use crate::locks::{Premises, WriteLocks};
+use crate::locks::{Premises, Turns, WriteLocks};
 use crate::monitoring::{Calls, Command, StatisticsSnapshot};
 use crate::prefetch::Prefetched;
 use crate::routines::{Nesting, Routines, Targets};
@@ -257,7 +257,8 @@ pub struct ExecutionContext {
     pub(crate) postponed: Mutex<Option<PostponedChecks>>,
     pub(crate) snapshot: Snapshot,
     /// Counts the runs of the client's statement, so those inside this one have higher numbers.
-    number: u64,
+    pub(crate) number: u64,
+    pub(crate) turns: Turns,
     pub(crate) trigger: TriggerScope,
     pub(crate) after_events: AfterEvents,
     /// What scans read instead of `txn`, once they must not see further writes.
@@ -337,6 +338,7 @@ impl ExecutionContext {
     ) -> Self {
         Self {
             number: statement.runs.fetch_add(1, Ordering::Relaxed),
+            turns: Turns::default(),
             trigger: TriggerScope::default(),
             after_events: AfterEvents::default(),
             txn,

@@ -16,6 +16,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::LockMode;
 use parking_lot::Mutex;
 
+use crate::locks::LAST_TURN;
 use crate::modify::activity;
 use crate::spill::{KeySet, Probe};
 use crate::write::{Unfinished, Writer};
@@ -113,10 +114,11 @@ impl ExecutionContext {
             for unfinished in state.map(|state| state.unfinished).unwrap_or_default() {
                 unfinished.resume(self).finish().await?;
             }
-            match self.after_events.is_empty() {
-                true => Ok(()),
-                false => Box::pin(self.fire_after(&env)).await,
+            if !self.after_events.is_empty() {
+                Box::pin(self.fire_after(&env)).await?;
             }
+            self.reach_turn(LAST_TURN);
+            Ok(())
         })
     }
 }

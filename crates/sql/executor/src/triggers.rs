@@ -138,6 +138,11 @@ impl Triggers {
         self.all().any(|(trigger, _)| trigger.is_for_rows)
     }
 
+    /// Whether one of them runs before the end of the statement.
+    pub(crate) fn fire_before(&self) -> bool {
+        self.all().any(|(trigger, _)| trigger.timing != Timing::After)
+    }
+
     /// Whether one of them runs while the statement is writing.
     pub(crate) fn fire_before_rows(&self) -> bool {
         self.all()

@@ -8,6 +8,7 @@ mod refit;
 mod results;
 mod triggered;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -26,7 +27,7 @@ use super::referential_actions::Actions;
 use super::rows::{Entry, key_of_row};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
-use super::{Acting, Checks, ExecutionContext, check_entry};
+use super::{Acting, Checks, ExecutionContext, Place, check_entry};
 use meridian_sql_ir::catalog::{Event, Table, WrittenBy, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableRules;
@@ -50,6 +51,8 @@ pub struct Writer<'r> {
     pub(crate) queued: usize,
     /// Referential actions, which run before the checks.
     pub(crate) actions: Actions,
+    /// The places of upcoming rows that are not written in PostgreSQL's order, by their keys.
+    pub(crate) placed: BTreeMap<Bytes, Place>,
     /// The keys of the rows that ON CONFLICT DO UPDATE has inserted or updated.
     upserted: Option<Box<KeySet>>,
     /// Updated rows whose new keys were not free yet.
@@ -131,6 +134,7 @@ impl<'r> Writer<'r> {
             is_row_by_row: false,
             triggers: None,
             queued: 0,
+            placed: BTreeMap::new(),
             upserted: None,
             waiting: None,
             mover: None,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
-use meridian_sql_executor::{Acting, CheckKind, PendingCheck, Rows, constraint_names, encode_value};
+use meridian_sql_executor::{Acting, CheckKind, PendingCheck, Place, Rows, constraint_names, encode_value};
 use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, decode_descriptor, keys};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::TableScan;
@@ -235,6 +235,7 @@ impl Ddl<'_> {
                     id: (table.oid, key.oid),
                     values: project(table, row, &key.columns),
                     row: project(table, row, &primary),
+                    place: Place::default(),
                 };
                 // Fails, and says why.
                 self.run.check(vec![check], &env).await?;

@@ -432,7 +432,18 @@ impl HeldLocks {
         let state = &mut *self.state.lock();
         if let Some(mark) = state.overtaking.take() {
             state.spare_if(|lock, hold| hold.number >= mark && keys::index_of(&lock.key.0).is_some());
+            let stays = |(lock, hold): (&Lock, &Hold)| {
+                hold.number >= mark
+                    && keys::index_of(&lock.key.0).is_none()
+                    && lock.mode != LockMode::RowShare
+            };
+            state.overtaking = state.held.iter().any(stays).then_some(mark);
         }
+    }
+
+    /// Whether it then still has a table or an advisory lock that has overtaken a write.
+    pub fn is_overtaking(&self) -> bool {
+        self.state.lock().overtaking.is_some()
     }
 
     /// Releases those of these locks that were first taken after a mark.

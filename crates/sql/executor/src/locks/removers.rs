@@ -150,9 +150,7 @@ impl ExecutionContext {
         env: &Env,
         is_shared: impl Fn(u32) -> bool,
     ) -> SqlResult<()> {
-        let mut skipped = std::mem::take(&mut self.statement.write_locks.lock().skipped);
-        skipped.extend(self.take_undone(&locks));
-        let skipped = self.with_tables(self.removable(skipped, &is_shared));
+        let skipped = self.take_skipped(&locks, is_shared);
         if skipped.is_empty() {
             return Ok(());
         }
@@ -171,6 +169,13 @@ impl ExecutionContext {
             held.release(&locks, mark).await;
         }
         self.await_busy(busy, env).await
+    }
+
+    /// What skipped rows and undone writes have to wait for, besides these locks.
+    pub(super) fn take_skipped(&self, needed: &[Lock], is_shared: impl Fn(u32) -> bool) -> Vec<Obstacle> {
+        let mut skipped = std::mem::take(&mut self.statement.write_locks.lock().skipped);
+        skipped.extend(self.take_undone(needed));
+        self.with_tables(self.removable(skipped, is_shared))
     }
 
     /// The keys of undone writes, except those for which it waits in any case.
@@ -214,7 +219,7 @@ impl ExecutionContext {
     }
 
     /// Those that a remover has locked. `watches`: a change of any makes the statement outdated.
-    async fn busy_obstacles(
+    pub(super) async fn busy_obstacles(
         &self,
         mut obstacles: Vec<Obstacle>,
         watches: bool,
@@ -252,7 +257,7 @@ impl ExecutionContext {
     }
 
     /// Waits for one at a time, because its remover may yet lock the others.
-    async fn await_busy(&self, mut busy: Vec<Obstacle>, env: &Env) -> SqlResult<()> {
+    pub(super) async fn await_busy(&self, mut busy: Vec<Obstacle>, env: &Env) -> SqlResult<()> {
         let held = &self.transaction.held;
         while !busy.is_empty() {
             let first = busy.remove(0);

@@ -245,7 +245,7 @@ impl ExecutionContext {
         let waiting = Waiting::requested(&env.context);
         let all = locks.len();
         let mut taken = self
-            .try_for(locks.clone(), watched, (all, false), waiting)
+            .try_after_writes(locks.clone(), watched, (all, false), env)
             .await?
             .taken;
         let mut intentions = locks.clone();
@@ -392,7 +392,7 @@ impl ExecutionContext {
                 [intentions.as_slice(), firsts.as_slice()].concat(),
             );
             let mut grant = self
-                .try_for(all, watched.clone(), (tables + wanted, true), waiting)
+                .try_after_writes(all, watched.clone(), (tables + wanted, true), env)
                 .await?;
             if grant.taken.partition_point(|at| *at < tables) < tables {
                 held.release(&firsts, mark).await;

@@ -18,7 +18,6 @@
 //! noted, and a lost race for one stays a conflict.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -31,6 +30,7 @@ use meridian_types::limits::{MAX_BATCH_KEYS, MAX_TXN_KEYS};
 use meridian_types::{KeyRange, Lock, LockList, LockMode};
 
 use super::speculative::SpeculativeRow;
+use super::turns::{HeldBack, Turn};
 use super::{
     Demand, MAX_MARKED_ROWS, NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event,
 };
@@ -60,6 +60,8 @@ pub(crate) struct WriteLocks {
     asked: usize,
     /// Those of them whose writes have yet to come.
     ahead: BTreeSet<Lock>,
+    /// Those of foreign keys, which join them when their turns come.
+    held_back: HeldBack,
     /// The locks that follow them, for which they have no room.
     further: LockList,
     /// Those on tables. COPY and cascades want them again and again.
@@ -83,9 +85,24 @@ pub(crate) struct WriteLocks {
     pub(super) undone: Vec<Lock>,
 }
 
+impl WriteLocks {
+    /// How many are not packed.
+    fn count(&self) -> usize {
+        self.locks.len() + self.held_back.len()
+    }
+
+    /// Takes all that are not packed.
+    fn take_locks(&mut self) -> Vec<Lock> {
+        self.locks.extend(self.held_back.take_from(0));
+        std::mem::take(&mut self.locks)
+    }
+}
+
 /// While this exists, the keys that a statement writes are handled: a duplicate need not fail it.
 pub struct Handling {
     statement: Arc<StatementScope>,
+    /// The number of the run that it belongs to.
+    run: u64,
     /// How far the fields of [`WriteLocks`] with these names had come at its beginning.
     locks: usize,
     asked: usize,
@@ -103,11 +120,14 @@ impl Handling {
     pub fn undo(&self, has_ended_wait: bool) -> BTreeSet<Lock> {
         let noted = &mut *self.statement.write_locks.lock();
         let kept = self.locks.min(noted.locks.len());
+        let held_back = noted.held_back.take_from(self.run + 1);
         let unasked = noted.locks.drain(kept..).skip(noted.asked.saturating_sub(kept));
         let room = MAX_LOCKS.saturating_sub(noted.undone.len());
         let changed = &mut *self.statement.changed_rows.lock();
         let unchanged = changed.drain(self.changed_rows.min(changed.len())..);
-        noted.undone.extend(unasked.chain(unchanged).take(room));
+        noted
+            .undone
+            .extend(unasked.chain(held_back).chain(unchanged).take(room));
         noted.ahead.clear();
         let earlier = self.asked.min(noted.asked).min(kept)..noted.asked.min(kept);
         noted.asked = if has_ended_wait {
@@ -206,6 +226,7 @@ impl ExecutionContext {
         noted.handlers += 1;
         Some(Handling {
             statement: self.statement.clone(),
+            run: self.number,
             locks: noted.locks.len(),
             asked: noted.asked,
             of_tables: noted.of_tables.len(),
@@ -241,6 +262,17 @@ impl ExecutionContext {
             self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
         }
         let rows = self.prepend_write_locks(&mut locks, &mut watched, env);
+        self.take_earlier(&rows, locks, watched, env).await
+    }
+
+    /// Waits for the locks of earlier writes, which include those of these rows.
+    pub(super) async fn take_earlier(
+        &self,
+        rows: &[SpeculativeRow],
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        env: &Env,
+    ) -> SqlResult<()> {
         if locks.is_empty() {
             return Ok(());
         }
@@ -249,7 +281,7 @@ impl ExecutionContext {
         if rows.is_empty() {
             return self.take(locks, watched, waiting, true).await.map(drop);
         }
-        Box::pin(self.take_speculative(&rows, locks, watched, waiting)).await
+        Box::pin(self.take_speculative(rows, locks, watched, waiting)).await
     }
 
     /// Notes a lock for the end of the statement.
@@ -272,7 +304,7 @@ impl ExecutionContext {
         if noted.ahead.remove(&new) {
             return;
         }
-        let has_room = self.has_room(noted.locks.len(), MAX_LOCKS, &new);
+        let has_room = self.has_room(noted.count(), MAX_LOCKS, &new);
         if has_room || noted.handlers > 0 || !noted.tables.is_empty() {
             self.note_lock(&mut noted.locks, &mut noted.further, new, has_room);
         }
@@ -286,7 +318,7 @@ impl ExecutionContext {
         }
         let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(key.clone(), mode);
-        let has_room = noted.further.is_empty() && self.has_room(noted.locks.len(), MAX_CHANGED_ROWS, &new);
+        let has_room = noted.further.is_empty() && self.has_room(noted.count(), MAX_CHANGED_ROWS, &new);
         if has_room && noted.ahead.insert(new.clone()) {
             noted.locks.push(new);
         }
@@ -311,16 +343,31 @@ impl ExecutionContext {
 
     /// The position of the next lock that is noted.
     pub(crate) fn next_wanted(&self) -> usize {
-        self.statement.write_locks.lock().locks.len()
+        match self.locking.locks_writes {
+            true => self.statement.write_locks.lock().locks.len(),
+            false => 0,
+        }
     }
 
-    /// Moves the locks at these positions behind the others.
-    pub(crate) fn postpone_wanted(&self, positions: Range<usize>) {
+    /// Holds the locks from this position on back until their turns.
+    pub(crate) fn hold_back(&self, first: usize, mut turn_of: impl FnMut(&Lock) -> Turn) {
+        if !self.locking.locks_writes {
+            return;
+        }
         let noted = &mut *self.statement.write_locks.lock();
-        if noted.asked <= positions.start
-            && let Some(rest) = noted.locks.get_mut(positions.start..)
-        {
-            rest.rotate_left(positions.len().min(rest.len()));
+        let first = first.max(noted.asked).min(noted.locks.len());
+        for lock in noted.locks.drain(first..) {
+            // A trigger may need the table sooner.
+            noted.of_tables.retain(|known| *known != lock);
+            noted.held_back.add(self.number, turn_of(&lock), lock);
+        }
+    }
+
+    /// Notes the locks that it has held back until this turn.
+    pub(crate) fn reach_turn(&self, turn: Turn) {
+        if self.locking.locks_writes {
+            let WriteLocks { locks, held_back, .. } = &mut *self.statement.write_locks.lock();
+            locks.extend(std::iter::from_fn(|| held_back.take_due(self.number, turn)));
         }
     }
 
@@ -369,6 +416,7 @@ impl ExecutionContext {
         let WriteLocks {
             locks,
             ahead,
+            held_back,
             further,
             tables,
             ..
@@ -386,7 +434,8 @@ impl ExecutionContext {
             if ahead.remove(&new) {
                 return;
             }
-            let has_room = table.rows <= MAX_CHANGED_ROWS && self.has_room(locks.len(), 2 * MAX_LOCKS, &new);
+            let wanted = locks.len() + held_back.len();
+            let has_room = table.rows <= MAX_CHANGED_ROWS && self.has_room(wanted, 2 * MAX_LOCKS, &new);
             table.has_overflowed = table.has_overflowed || !self.note_lock(locks, further, new, has_room);
         }
     }
@@ -493,7 +542,7 @@ impl ExecutionContext {
     pub fn want_only_causes(&self) {
         let mut changed = self.take_changed_rows();
         let noted = &mut *self.statement.write_locks.lock();
-        let mut locks = std::mem::take(&mut noted.locks);
+        let mut locks = noted.take_locks();
         // A handler may have raised its error again.
         match self.locking.locks_writes {
             true => locks.append(&mut noted.undone),
@@ -522,7 +571,7 @@ impl ExecutionContext {
         }
         let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(keys::removal(row), LockMode::RowExclusive);
-        let has_room = self.has_room(noted.locks.len(), MAX_REMOVALS, &new);
+        let has_room = self.has_room(noted.count(), MAX_REMOVALS, &new);
         if self.note_lock(&mut noted.locks, &mut noted.further, new, has_room) {
             self.transaction.held.removals.fetch_add(1, Relaxed);
         }
@@ -555,8 +604,8 @@ impl ExecutionContext {
         plan: Option<&Plan>,
         is_shared: impl Fn(u32) -> bool,
     ) -> SqlResult<()> {
+        let mut locks = self.statement.write_locks.lock().take_locks();
         let WriteLocks {
-            mut locks,
             mut watched,
             further,
             tables,

@@ -16,6 +16,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
 use super::{TriggerCall, Triggers};
+use crate::locks::{Place, Step};
 use crate::spill::{SharedRows, Spool};
 use crate::{Acting, CheckKind, Checks, ExecutionContext, PendingCheck, Rows, pace};
 
@@ -72,7 +73,13 @@ impl AfterEvents {
 
 /// An event as the queues keep it: the command, the acting user, whether that is fixed and whether
 /// it is restricted, and then the old row and the new one, if it has them.
-fn queued(of: &Triggers, trigger: Oid, event: Event, rows: [Option<&[Datum]>; 2]) -> PendingCheck {
+fn queued(
+    of: &Triggers,
+    trigger: Oid,
+    event: Event,
+    rows: [Option<&[Datum]>; 2],
+    place: Place,
+) -> PendingCheck {
     let context = &of.env.context;
     let head = [
         Datum::Int4(event as i32),
@@ -85,7 +92,10 @@ fn queued(of: &Triggers, trigger: Oid, event: Event, rows: [Option<&[Datum]>; 2]
     for row in rows.into_iter().flatten() {
         of.add_visible(row, &mut values);
     }
-    PendingCheck::new(CheckKind::Trigger, (of.relation.oid(), trigger), values)
+    PendingCheck {
+        place,
+        ..PendingCheck::new(CheckKind::Trigger, (of.relation.oid(), trigger), values)
+    }
 }
 
 /// The reverse. `None`: its trigger was dropped.
@@ -150,6 +160,7 @@ impl Triggers {
         event: Event,
         old: Option<&[Datum]>,
         new: Option<&[Datum]>,
+        place: Place,
     ) -> SqlResult<()> {
         self.capture(run, event, [old, new])?;
         for armed in &self.armed {
@@ -158,7 +169,7 @@ impl Triggers {
             {
                 let mut state = run.after_events.0.lock();
                 let queue = &mut state.get_or_insert_default().queue;
-                queue.push(queued(self, trigger.oid, event, [old, new]));
+                queue.push(queued(self, trigger.oid, event, [old, new], place));
                 queue.limit(run, &self.env)?;
             }
         }
@@ -198,7 +209,7 @@ impl Triggers {
                 let mut state = run.after_events.0.lock();
                 let State { queue, last, .. } = &mut **state.get_or_insert_default();
                 last.insert((trigger.oid, event), queue.len());
-                queue.push(queued(self, trigger.oid, event, [None; 2]));
+                queue.push(queued(self, trigger.oid, event, [None; 2], run.turns.next()));
             }
         }
         Ok(())
@@ -232,7 +243,11 @@ impl ExecutionContext {
         }
         let (mut chunks, mut positions) = (state.queue.into_chunks(), 0..);
         while let Some(checks) = chunks.next().await? {
-            for (check, position) in checks.into_iter().zip(&mut positions) {
+            let mut events = Vec::from_iter(checks.into_iter().zip(&mut positions));
+            if self.locking.locks_writes {
+                events.sort_by_key(|(check, _)| check.place);
+            }
+            for (check, position) in events {
                 pace(1).await;
                 if self.transaction.constraints.lock().defers(&check, &env.catalog) {
                     // A subscription defers all that it can.
@@ -249,6 +264,7 @@ impl ExecutionContext {
                         .get(&(call.trigger.oid, call.event))
                         .is_none_or(|last| *last == position)
                 {
+                    self.reach_turn((check.place, Step::of_trigger(&call.trigger.name)));
                     let transition = transition_rows(&call, &captured);
                     self.call_trigger(call, transition, &acting).await?;
                 }

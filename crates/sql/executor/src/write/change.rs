@@ -172,13 +172,15 @@ impl Writer<'_> {
         if let Some(unchanged) = unchanged {
             boxed(|| self.record_updates(changes, assigned, &unchanged, &waiting)).await?;
         }
-        for (old, new) in changes {
-            self.check_parents(Some(old), new);
-            self.after_row(Event::Update, Some(old), Some(new)).await?;
+        let places = self.places(changes.iter().map(|(old, _)| old));
+        for (position, (old, new)) in changes.iter().enumerate() {
+            let place = places.at(position);
+            self.check_parents(Some(old), new, place);
+            self.after_row(Event::Update, Some(old), Some(new), place).await?;
         }
         // Foreign keys refer only to the columns of an index.
         if moves || !indexes.is_empty() {
-            self.children_of_updated(changes)?;
+            self.children_of_updated(changes, &places)?;
         }
         self.end_chunk().await
     }
@@ -215,6 +217,37 @@ impl Writer<'_> {
         self.run
             .reach_row(&self.key(old)?, mode, loses_key && self.is_referenced());
         Ok(())
+    }
+
+    /// Gives a row that is written later its place now, and notes the locks on the unique keys that
+    /// it gets. `assigned`: the columns of an update. An error is raised by the write.
+    pub(crate) fn keep_order(&mut self, old: Option<&Row>, mut new: Option<&mut Row>, assigned: &[usize]) {
+        if let (None, Some(new)) = (old, &mut new)
+            && self.generate(new).is_err()
+        {
+            return;
+        }
+        let new = new.as_deref();
+        if let Some(Ok(key)) = old.or(new).map(|row| self.key(row)) {
+            self.placed.insert(key, self.run.turns.next());
+        }
+        let unique_key = |index: usize, row: Option<&Row>| {
+            let (row, key) = (row?, self.key(row?).ok()?);
+            let entry = match index {
+                0 => self.row_entry(key, Bytes::new()),
+                _ => self.entry(index, &key, row).ok()??,
+            };
+            (entry.is_unique && check_entry(&self.table, &entry).is_ok()).then_some(entry.key)
+        };
+        for (at, index) in self.table.indexes.iter().enumerate() {
+            if (at == 0 || index.is_unique)
+                && (old.is_none() || self.rules.changes_entry(&self.table, assigned, at))
+                && let Some(key) = unique_key(at, new)
+                && unique_key(at, old).as_ref() != Some(&key)
+            {
+                self.run.want_ahead(&key, LockMode::ForUpdate);
+            }
+        }
     }
 
     /// Compares as the commit of FOR KEY SHARE does. Entries do not tell: one with a NULL is not
@@ -522,7 +555,8 @@ impl Writer<'_> {
             .indexes_call_routines()
             .then(|| Acting::restricted_owner(&self.table, &self.env));
         let acting = owner.unwrap_or_else(|| self.env.clone());
-        for row in rows {
+        let places = self.places(rows.iter());
+        for (position, row) in rows.iter().enumerate() {
             pace(1).await;
             let key = self.key(row)?;
             if is_followed {
@@ -535,7 +569,8 @@ impl Writer<'_> {
             if self.rules.records(Event::Delete) {
                 boxed(|| self.record(RowEvent::Delete(row))).await?;
             }
-            self.after_row(Event::Delete, Some(row), None).await?;
+            self.after_row(Event::Delete, Some(row), None, places.at(position))
+                .await?;
             self.remove(self.row_entry(key.clone(), Bytes::new())).await?;
             for index in 1..self.table.indexes.len() {
                 let rest = rest_of_key(&key);
@@ -553,7 +588,7 @@ impl Writer<'_> {
             }
         }
         self.claim(claims, NewRows::Changed(&[])).await?;
-        self.children_of_deleted(rows)?;
+        self.children_of_deleted(rows, &places)?;
         self.end_chunk().await
     }
 

@@ -132,17 +132,16 @@ impl Writer<'_> {
             keys.retain(|key| !free.remove(key));
         }
         let mut holders = Holders::new();
+        let places = self.places(rows.iter());
         let early = match conflict {
-            None => self.early_checks(rows.get(..remaining).unwrap_or_default()),
+            None => self.early_checks(rows.get(..remaining).unwrap_or_default(), &places),
             Some(_) => Vec::new(),
         };
         if conflict.is_some() && keys.len() > BATCH {
             Box::pin(self.read_many_holders(&keys, &mut holders, &mut held)).await?;
             keys.clear();
         }
-        let first_reference = self.run.next_wanted();
         self.read_together(keys, early, &mut holders).await?;
-        let references = first_reference..self.run.next_wanted();
         let update = conflict.and_then(|conflict| conflict.update.as_ref());
         let table = (rows.len() > 1).then(|| self.table.clone());
         let mut reader = None;
@@ -193,13 +192,15 @@ impl Writer<'_> {
                     if self.table.indexes.iter().any(|index| index.is_inverted()) {
                         Box::pin(self.add_items(&row)).await?;
                     }
+                    // The rows that an upsert has updated meanwhile come first.
+                    let place = update.map_or_else(|| places.at(inserted), |_| self.run.turns.next());
                     inserted += 1;
                     if self.rules.records(Event::Insert) {
                         Box::pin(self.record(RowEvent::Insert(&row))).await?;
                     }
-                    self.after_row(Event::Insert, None, Some(&row)).await?;
+                    self.after_row(Event::Insert, None, Some(&row), place).await?;
                     if conflict.is_some() {
-                        self.check_parents(None, &row);
+                        self.check_parents(None, &row, place);
                     }
                     Some(row)
                 }
@@ -219,8 +220,6 @@ impl Writer<'_> {
                 results.add(|| row, self)?;
             }
         }
-        // PostgreSQL locks the referenced rows after the new keys.
-        self.run.postpone_wanted(references);
         self.count_rows(inserted, Event::Insert, &[]);
         self.end_chunk().await?;
         invalid

@@ -202,7 +202,7 @@ impl<'r> Refit<'r> {
     /// Checks a new version, and queues the checks that read other rows.
     async fn check_row(&mut self, old: Option<&Row>, new: Option<&Row>) -> SqlResult<()> {
         let Some(new) = new else { return Ok(()) };
-        self.writer.check_parents(old, new);
+        self.writer.check_parents(old, new, crate::Place::default());
         let writer = &self.writer;
         writer.check_constraints(new)?;
         for (name, condition) in &writer.rules.checks {

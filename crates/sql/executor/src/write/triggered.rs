@@ -13,6 +13,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::{Results, Writer};
+use crate::Place;
 use crate::batches::Fetch;
 use crate::packer::RowPacker;
 use crate::referential_actions::is_identical;
@@ -126,11 +127,13 @@ impl Writer<'_> {
         event: Event,
         old: Option<&Row>,
         new: Option<&Row>,
+        place: Place,
     ) -> SqlResult<()> {
         let Some(triggers) = &self.triggers else {
             return Ok(());
         };
-        Box::pin(triggers.after_row(self.run, event, old.map(Vec::as_slice), new.map(Vec::as_slice))).await
+        let (old, new) = (old.map(Vec::as_slice), new.map(Vec::as_slice));
+        Box::pin(triggers.after_row(self.run, event, old, new, place)).await
     }
 
     /// Inserts each row right after its BEFORE triggers.

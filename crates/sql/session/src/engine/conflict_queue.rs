@@ -10,6 +10,9 @@
 //! | more, or with a schema change | also the table of the key |
 //!
 //! Until then, a large transaction also locks all its [rows](written_rows) of that table.
+//!
+//! The order of these keys is not that of the application. So under READ COMMITTED, an autocommit
+//! statement that would have to wait long for several of them runs again, and locks as in a block.
 
 mod written_rows;
 
@@ -20,7 +23,7 @@ use bytes::Bytes;
 use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_transaction::hot_rows::Change;
-use meridian_sql_transaction::retry::Refusals;
+use meridian_sql_transaction::retry::{Refusals, Rerun};
 use meridian_sql_transaction::{Usage, logged};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Statement;
@@ -56,6 +59,8 @@ pub(super) struct Contender {
     excused: usize,
     /// Its autocommit statement runs as a bulk load.
     pub(super) is_load: bool,
+    /// Its autocommit statement has left the queue, and must lock its writes in its next run.
+    pub(super) must_lock_writes: bool,
     /// The keys of the conflicts, and whether it has written them.
     lost: BTreeMap<Bytes, bool>,
     locks: Vec<Lock>,
@@ -83,8 +88,8 @@ impl Contender {
         &mut self,
         engine: &Engine,
         open: &TransactionState,
-        refusal: &Refusal,
-        usage: Usage,
+        (refusal, usage): (&Refusal, Usage),
+        rerun: Rerun,
         context: &Context,
     ) -> SqlResult<u64> {
         let written_at = refusal.written_at().unwrap_or_default();
@@ -139,12 +144,22 @@ impl Contender {
         let waiting = Waiting::for_commit(context, tenure);
         let _shown = context.backend.show_wait(wait_event(&self.locks));
         let (locks, watched) = (self.locks.clone(), watched(&self.locks));
+        let may_give_up = rerun == Rerun::Restart
+            && open.is_read_committed()
+            && !(open.locks_writes() || open.changes_schema() || open.workspace.is_large() || self.is_load);
         let taken = match has_firm_locks(context) {
-            true => Box::pin(held.take_in_halves(locks, watched, waiting)).await,
+            true if may_give_up && held.is_overtaking() => Ok(None),
+            true => Box::pin(held.take_in_halves(locks, watched, waiting, may_give_up)).await,
             false => held.take(locks, watched, waiting).await,
         };
         match taken {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
+            Ok(None) if may_give_up => {
+                // The next run takes them as its own.
+                self.locks.clear();
+                self.must_lock_writes = true;
+                Ok(written_at)
+            }
             Err(error) if has_ended_wait(&error) => Err(error),
             // The commit decides without the locks.
             ungranted => {

@@ -19,7 +19,7 @@ use super::conflict::explained;
 use super::conflict_queue::{Contender, deadlock_as_conflict};
 use super::contention_stats::Phase;
 use super::replay::NoReplay;
-use super::transaction::{Redo, TransactionState, no_transaction};
+use super::transaction::{Concurrency, Redo, TransactionState, no_transaction};
 
 /// After so many refusals, a row under FOR KEY SHARE is too busy, and its updates are held up.
 const MAX_UNQUEUED: usize = 20;
@@ -114,7 +114,7 @@ impl EngineSession {
                 Next::Wait => {
                     let began = self.contention.begin_step();
                     let newest = match contender
-                        .wait(&self.engine, open, refusal, usage, &self.context)
+                        .wait(&self.engine, open, (refusal, usage), rerun, &self.context)
                         .await
                     {
                         // The client knows of none of its locks, so they can be released.
@@ -128,6 +128,13 @@ impl EngineSession {
                     // The winner may have a timestamp in the future. Until then every run loses.
                     open.begin.min_start = open.begin.min_start.max((newest > 0).then_some(newest));
                     facts.waited = Some(newest);
+                    if std::mem::take(&mut contender.must_lock_writes) {
+                        open.concurrency = Concurrency::ReadCommitted { locks_writes: true };
+                        return self
+                            .reopen_statement()
+                            .await
+                            .map(|()| Next::Rerun(Rerun::Restart));
+                    }
                     if let Some(key) = unawaited
                         && !Box::pin(
                             self.engine

@@ -150,8 +150,9 @@ impl EngineSession {
             return Ok(StatementStart(None));
         };
         // Without earlier statements a replay only begins the transaction again. A routine may rule
-        // that out, and then only an autocommit statement can restart instead.
-        if open.is_unused() && !self.has_portals() && self.block.is_autocommit() {
+        // that out, and then only an autocommit statement can restart instead. One that locks its
+        // writes also comes here for its deferred triggers, whose replay would lose these writes.
+        if open.is_unused() && !self.has_portals() && self.block.is_autocommit() && !open.locks_writes() {
             return Ok(StatementStart(None));
         }
         let mark = open.mark(self.next_portal.to_string()).await?;

@@ -35,18 +35,20 @@ pub(super) fn guarded_rows(locks: &[Lock]) -> impl Iterator<Item = (usize, (&Loc
 
 impl HeldLocks {
     /// Like [`Self::take`], for the locks of a refused commit. They have no order to keep, so all
-    /// its guards are one half, and all other locks the second.
+    /// its guards are one half, and all other locks the second. `may_give_up`: it returns `None`
+    /// rather than wait long for several at once.
     pub async fn take_in_halves(
         &self,
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
+        may_give_up: bool,
     ) -> SqlResult<Option<Grant>> {
         let is_guard =
             |lock: &Lock| lock.mode == LockMode::Exclusive && keys::is_guard(&lock.key.0) && !self.has(lock);
         let (mut shares, rows): (Vec<Lock>, Vec<Lock>) = locks.iter().cloned().partition(is_guard);
         if shares.is_empty() || rows.is_empty() {
-            return self.take_unordered(locks, watched, waiting).await;
+            return self.take_unordered(locks, watched, waiting, may_give_up).await;
         }
         for share in &mut shares {
             share.mode = LockMode::RowShare;
@@ -63,7 +65,10 @@ impl HeldLocks {
                 self.take(vec![guard.clone()], Vec::new(), with(LockWait::Patiently))
                     .await?;
             } else {
-                self.take_unordered(rows.clone(), Vec::new(), waiting).await?;
+                let taken = self.take_unordered(rows.clone(), Vec::new(), waiting, may_give_up);
+                if taken.await?.is_none() {
+                    return Ok(None);
+                }
                 self.take(shares.clone(), Vec::new(), waiting).await?;
             }
             let grant = self.take(locks.clone(), watched.clone(), trying).await?;
@@ -87,9 +92,10 @@ impl HeldLocks {
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
+        may_give_up: bool,
     ) -> SqlResult<Option<Grant>> {
         let are_rows = locks.iter().all(|lock| keys::index_of(&lock.key.0).is_some());
-        if locks.len() < 2 || !are_rows || !self.unconfirmed().is_empty() {
+        if locks.len() < 2 || !(are_rows || may_give_up) || !self.unconfirmed().is_empty() {
             return self.take(locks, watched, waiting).await;
         }
         let (mark, mut together, mut trying, mut alone) = (self.mark(), waiting, waiting, waiting);
@@ -120,7 +126,10 @@ impl HeldLocks {
                 self.take(vec![busy.clone()], Vec::new(), alone).await?;
             }
         }
-        self.take(locks, watched, together).await
+        match may_give_up {
+            true => Ok(None),
+            false => self.take(locks, watched, together).await,
+        }
     }
 
     /// Takes the locks at least up to the last guard, and leaves the others to wait for. Returns

@@ -35,7 +35,7 @@ async fn no_deadlock(cases: &[(&str, &str, &str, &str, i32)]) {
             let script = format!(
                 "
                 a: DELETE FROM item; INSERT INTO item VALUES (1, 0, 1), (2, 0, 2); \
-                    INSERT INTO part VALUES (1, 1); UPDATE summary SET n = 0; {create}
+                    INSERT INTO part VALUES (0, 2), (1, 1); UPDATE summary SET n = 0; {create}
                 a: {begin}
                 b: BEGIN; {first}
                 a: {statement} => waits
@@ -67,7 +67,10 @@ async fn a_row_is_locked_before_its_triggers_run() {
 
 #[tokio::test]
 async fn triggers_wait_for_references_and_cascades() {
-    let (refer, parts) = ("INSERT INTO part VALUES (2, 1)", "SELECT FROM part FOR UPDATE");
+    let (refer, parts) = (
+        "INSERT INTO part VALUES (2, 1)",
+        "SELECT FROM part WHERE id = 1 FOR UPDATE",
+    );
     let (both, rekey) = (format!("{TALLY}; {UPDATE}"), "UPDATE item SET u = 9 WHERE id = 1");
     no_deadlock(&[
         ("BEFORE DELETE ON item: adds", refer, DELETE, both.as_str(), 2),
@@ -101,6 +104,182 @@ async fn the_parts_of_a_statement_lock_in_their_order() {
         ("", other, refer, retract.as_str(), 0),
     ])
     .await;
+}
+
+#[tokio::test]
+async fn foreign_keys_and_triggers_take_turns_row_by_row() {
+    let (refer, reversed) = (
+        "INSERT INTO part VALUES (2, 1), (3, 2)",
+        "INSERT INTO part VALUES (2, 2), (3, 1)",
+    );
+    let second = "SELECT FROM item WHERE id = 2 FOR UPDATE";
+    let [of_second, of_first] = [0, 1].map(|id| format!("SELECT FROM part WHERE id = {id} FOR UPDATE"));
+    let (all, of_first, of_second) = ("DELETE FROM item", of_first.as_str(), of_second.as_str());
+    no_deadlock(&[
+        ("", second, reversed, LOCK, 0),
+        ("AFTER INSERT ON part: adds", TALLY, refer, second, 3),
+        ("AFTER INSERT ON part: locks", TALLY, refer, second, 3),
+        ("AFTER INSERT ON part: adds", LOCK, refer, TALLY, 3),
+        ("", of_first, all, of_second, 0),
+        ("AFTER DELETE ON item: adds", TALLY, all, of_second, 3),
+        ("AFTER DELETE ON item: locks", TALLY, all, of_second, 3),
+        ("AFTER DELETE ON part: adds", of_second, all, TALLY, 3),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn the_name_of_a_trigger_can_put_it_before_foreign_keys() {
+    let script = format!(
+        "{TABLES}
+        a: INSERT INTO item VALUES (1)
+        a: CREATE TRIGGER \"Early\" AFTER INSERT ON part FOR EACH ROW EXECUTE FUNCTION adds()
+        b: BEGIN; {TALLY}
+        a: BEGIN; INSERT INTO part VALUES (1, 1) => waits
+        b: {LOCK}; COMMIT
+        a resumes
+        a: COMMIT; TABLE summary => 1|2"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn the_cascades_of_one_row_precede_those_of_the_next() {
+    let script = format!(
+        "{TABLES}
+        a: CREATE TABLE note (item int PRIMARY KEY REFERENCES item ON DELETE CASCADE)
+        a: INSERT INTO item VALUES (1), (2); INSERT INTO part VALUES (1, 1), (2, 2); \
+            INSERT INTO note VALUES (1), (2)
+        b: BEGIN; SELECT FROM note WHERE item = 1 FOR UPDATE
+        a: BEGIN; DELETE FROM item => waits
+        b: SELECT id FROM part FOR UPDATE SKIP LOCKED => 2
+        b: COMMIT
+        a resumes
+        a: COMMIT; SELECT count(*) FROM part => 0"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn merge_locks_new_keys_in_the_order_of_its_source() {
+    let merge = |source: &str, set: &str| {
+        format!(
+            "MERGE INTO item USING (VALUES {source}) v (k) ON id = k \
+                WHEN MATCHED THEN UPDATE SET {set} WHEN NOT MATCHED THEN INSERT VALUES (k)"
+        )
+    };
+    let (adds, rekeys) = (merge("(3), (2)", "n = 1"), merge("(1), (2)", "u = u + 10"));
+    let add = "INSERT INTO item VALUES (3, 0, 11)";
+    let second = "UPDATE item SET n = 5 WHERE id = 2; DELETE FROM item WHERE id = 3";
+    no_deadlock(&[("", add, &adds, second, 0), ("", add, &rekeys, second, 0)]).await;
+}
+
+#[tokio::test]
+async fn a_try_follows_the_earlier_writes_of_its_routine() {
+    let after = |write: &str, lock: &str| format!("DO $$ BEGIN {write}; {lock}; {TALLY}; END $$");
+    let (nowait, skip) = (
+        "PERFORM FROM summary FOR UPDATE NOWAIT",
+        "INSERT INTO item VALUES (1) ON CONFLICT DO NOTHING",
+    );
+    let skipping = after(UPDATE, "PERFORM FROM summary FOR UPDATE SKIP LOCKED");
+    let advisory = after(UPDATE, "PERFORM pg_try_advisory_xact_lock(1)");
+    no_deadlock(&[
+        ("", LOCK, &after(UPDATE, nowait), TALLY, 2),
+        ("", LOCK, &skipping, TALLY, 2),
+        ("", LOCK, &after(UPDATE, "LOCK summary NOWAIT"), TALLY, 2),
+        ("", LOCK, &advisory, "SELECT pg_advisory_xact_lock(1)", 1),
+        ("", DELETE, &after(skip, nowait), TALLY, 2),
+    ])
+    .await;
+}
+
+/// Its commit waits briefly for `b` and `c`, then for `c` alone, and still finds the summary busy.
+#[tokio::test]
+async fn an_autocommit_statement_that_waits_long_locks_in_its_own_order() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(TABLES).await;
+    sessions.run("a: INSERT INTO item VALUES (1, 0)").await;
+    for (timeout, sum) in [("0", 32), ("'50s'", 34)] {
+        let script = format!(
+            "
+            c: BEGIN; {LOCK}
+            c: SELECT FROM t WHERE id = 1 FOR UPDATE
+            b: BEGIN; {TALLY}; SAVEPOINT s; SELECT FROM t WHERE id = 2 FOR UPDATE
+            a: SET lock_timeout = {timeout}
+            a: DO 'BEGIN {UPDATE}; {TALLY}; UPDATE t SET n = n + 1 WHERE id < 3; END' => waits
+            a waits for c
+            b: ROLLBACK TO s
+            c: COMMIT
+            a waits for b
+            b: SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT
+            b: COMMIT
+            a resumes
+            a: SELECT sum(n) FROM t WHERE id < 3 => {sum}"
+        );
+        sessions.run(&script).await;
+    }
+    sessions.run("a: TABLE summary => 1|4").await;
+}
+
+/// If it gave up the first row again, writers that take turns with the two rows would starve it.
+#[tokio::test]
+async fn an_autocommit_statement_loses_its_place_only_once() {
+    let mut sessions = Sessions::read_committed().await;
+    for (timeout, sum) in [("0", 33), ("'50s'", 36)] {
+        let script = format!(
+            "
+            b: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+            c: BEGIN; UPDATE t SET n = n + 1 WHERE id = 2
+            a: SET lock_timeout = {timeout}
+            a: UPDATE t SET n = n + 1 WHERE id < 3 => waits
+            a waits for b
+            b: COMMIT
+            a waits for c
+            b: SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT => error 55P03
+            c: COMMIT
+            a resumes
+            a: SELECT sum(n) FROM t WHERE id < 3 => {sum}"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// The timeouts end before, with and after the brief wait for all rows.
+#[tokio::test]
+async fn lock_timeout_ends_the_wait_of_an_autocommit_statement_for_several_rows() {
+    let mut sessions = Sessions::read_committed().await;
+    for timeout_ms in [100, 750, 751] {
+        let script = format!(
+            "
+            b: BEGIN; UPDATE t SET n = 0 WHERE id = 2
+            a: SET lock_timeout = {timeout_ms}
+            a: UPDATE t SET n = n + 1 WHERE id < 3 => error 55P03
+            b: SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
+            b: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// The trigger waits, and runs again, after the statement has begun to lock its writes.
+#[tokio::test]
+async fn an_autocommit_statement_keeps_its_writes_when_its_deferred_trigger_restarts() {
+    let script = format!(
+        "{TABLES}
+        a: CREATE CONSTRAINT TRIGGER g AFTER UPDATE ON t INITIALLY DEFERRED \
+            FOR EACH ROW EXECUTE FUNCTION adds()
+        b: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+        c: BEGIN; {TALLY}; SAVEPOINT s; SELECT FROM t WHERE id = 2 FOR UPDATE
+        a: UPDATE t SET n = n + 1 WHERE id < 3 => waits
+        a waits for b
+        c: ROLLBACK TO s
+        b: COMMIT
+        a waits for c
+        c: COMMIT
+        a resumes
+        a: SELECT sum(t.n), min(summary.n) FROM t, summary WHERE t.id < 3 => 32|3"
+    );
+    read_committed(&script).await;
 }
 
 #[tokio::test]

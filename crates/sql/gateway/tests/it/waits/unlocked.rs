@@ -86,7 +86,7 @@ async fn a_write_in_an_argument_has_no_conflict() {
         ),
         (
             "UPDATE t SET u = 9 WHERE id = 1",
-            "UPDATE t SET u = 9 WHERE id = 1",
+            "UPDATE t SET n = n + u - 8, u = 9 WHERE id = 1",
             "",
         ),
         (
@@ -105,6 +105,9 @@ async fn a_write_in_an_argument_has_no_conflict() {
         );
         sessions.run(&script).await;
     }
+    let rows = "b: SELECT id, coalesce(n, -1), coalesce(u, -1) FROM t ORDER BY id \
+        => 1|11|9 3|30|3 4|40|4 5|-1|-1 6|-1|-1";
+    sessions.run(rows).await;
 }
 
 #[tokio::test]

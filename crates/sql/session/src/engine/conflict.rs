@@ -47,6 +47,8 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
     let env = Env::new(context.clone(), catalog.clone());
     let name = &table.name;
     let (start, end) = keys::lock_markers(table.storage);
+    // The pointers of all rows begin like those of an empty key.
+    let (first_pointer, pointers_end) = keys::Move::range(&start, 0);
     let is_version = is_schema(&key);
     let has_locked = open
         .scope
@@ -60,6 +62,8 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
             false => "locked",
         };
         changed_row(table, &locked, did, &env)
+    } else if (first_pointer..pointers_end).contains(&key) {
+        format!("Another transaction has changed the primary key of a row of table \"{name}\".")
     } else if (start..end).contains(&key) {
         format!("Another transaction has locked table \"{name}\".")
     } else if is_version && has_locked {

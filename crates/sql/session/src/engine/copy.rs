@@ -216,6 +216,18 @@ impl EngineSession {
         self.restarts(start).await
     }
 
+    /// READ COMMITTED: lets an autocommit COPY lock like a statement of a block, because it cannot
+    /// restart at its commit. Returns whether it needs a new frame for that.
+    fn begins_to_lock_writes(&mut self) -> bool {
+        match &mut self.open {
+            Some(open) if open.is_read_committed() && !open.locks_writes() => {
+                open.concurrency = Concurrency::ReadCommitted { locks_writes: true };
+                true
+            }
+            _ => false,
+        }
+    }
+
     /// `known`: all columns of the table, which is 0 for a query.
     async fn copy_to(
         &mut self,
@@ -251,7 +263,7 @@ impl EngineSession {
     }
 
     /// Under READ COMMITTED, a query that writes or locks computes all its rows before one is sent.
-    /// `None`: it is outdated, and must run again.
+    /// `None`: it must run again in a new frame.
     async fn start_copy_to(
         &mut self,
         frame: &Frame,
@@ -268,6 +280,9 @@ impl EngineSession {
             .await?;
         if nested.planned.columns.is_empty() && body.command() != Command::Select {
             return Err(SqlError::unsupported("COPY of a statement without RETURNING"));
+        }
+        if nested.planned.properties.writes && self.begins_to_lock_writes() {
+            return Ok(None);
         }
         let (names, types): (Vec<String>, Vec<Type>) = nested
             .planned
@@ -363,12 +378,7 @@ impl EngineSession {
         };
         let plan = target.plan(&frame)?;
         // Routines may change any row, and unlike an INSERT it cannot restart at its commit.
-        if (has_triggers || is_row_by_row(&plan))
-            && let Some(open) = &mut self.open
-            && open.is_read_committed()
-            && !open.locks_writes()
-        {
-            open.concurrency = Concurrency::ReadCommitted { locks_writes: true };
+        if (has_triggers || is_row_by_row(&plan)) && self.begins_to_lock_writes() {
             let (prepared, params) = (frame.prepared.clone(), frame.env.params.to_vec());
             frame = self.frame(&prepared, params).await?;
         }

@@ -261,7 +261,9 @@ impl EngineSession {
                 self.end_group().await;
             }
             if !plan.properties.writes && !self.cursors.may_lock(&plan.properties) {
-                let may_fetch = (plan.properties.cursor.as_ref()).is_some_and(|cursor| cursor.may_fetch);
+                // Any routine may fetch, if only through a trigger or an operator.
+                let may_fetch = (plan.properties.cursor.as_ref())
+                    .is_some_and(|cursor| cursor.is_volatile || plan.properties.may_fetch);
                 if may_fetch && Box::pin(self.lock_cursors()).await? {
                     continue;
                 }

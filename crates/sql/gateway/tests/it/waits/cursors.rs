@@ -514,16 +514,20 @@ fn fetcher(volatility: &str) -> String {
 #[tokio::test]
 async fn copy_sends_a_row_as_it_is_when_it_is_locked() {
     let mut sessions = Sessions::read_committed().await;
-    for (volatility, query) in [
-        ("STABLE", "SELECT next()"),
-        ("VOLATILE", "SELECT next()"),
-        ("STABLE", "SELECT n FROM t WHERE id = 1 FOR UPDATE"),
-        ("STABLE", "UPDATE t SET n = n WHERE id = 1 RETURNING n"),
+    let lock = "SELECT n FROM t WHERE id = 1 FOR UPDATE";
+    let update = "UPDATE t SET n = n WHERE id = 1 RETURNING n";
+    for (before, volatility, query) in [
+        (ALL, "STABLE", "SELECT next()"),
+        (ALL, "VOLATILE", "SELECT next()"),
+        (ALL, "STABLE", lock),
+        (ALL, "STABLE", update),
+        ("RESET work_mem", "STABLE", lock),
+        ("RESET work_mem", "STABLE", update),
     ] {
         let script = format!(
             "
             a: {}; UPDATE t SET n = 10 WHERE id = 1
-            a: {ALL}
+            a: {before}
             b: BEGIN; UPDATE t SET n = 11 WHERE id = 1",
             fetcher(volatility)
         );
@@ -546,19 +550,43 @@ async fn copy_sends_a_row_as_it_is_when_it_is_locked() {
 
 #[tokio::test]
 async fn a_volatile_cursor_that_fetches_gets_a_row_as_it_is_when_it_is_locked() {
-    let script = format!(
-        "
-        a: {}; CREATE FUNCTION outer_call() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (next()); END'
-        a: CREATE FUNCTION harmless() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 0; END'
-        a: {ALL}
-        a: DECLARE h CURSOR FOR SELECT harmless()
-        c: {FREE} => 1 2 3 4
-        b: BEGIN; UPDATE t SET n = n + 1 WHERE id < 3
-        a: DECLARE v CURSOR FOR SELECT outer_call() FROM generate_series(1, 2); FETCH ALL v => waits
-        b: COMMIT
-        a resumes => 11 21
-        a: COMMIT",
-        fetcher("VOLATILE")
-    );
-    read_committed(&script).await;
+    for (volatility, value) in [
+        ("VOLATILE", "next()"),
+        ("STABLE", "next() + floor(random())::int"),
+        ("VOLATILE", "logged()"),
+    ] {
+        let script = format!(
+            "
+            a: {}; CREATE TABLE log (n int)
+            a: CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql \
+                AS 'BEGIN NEW.n := next(); RETURN NEW; END'
+            a: CREATE TRIGGER fill BEFORE INSERT ON log FOR EACH ROW EXECUTE FUNCTION fill()
+            a: CREATE FUNCTION logged() RETURNS int LANGUAGE sql AS 'INSERT INTO log VALUES (0) RETURNING n'
+            a: {ALL}
+            a: DECLARE h CURSOR FOR SELECT random()
+            c: {FREE} => 1 2 3 4
+            b: BEGIN; UPDATE t SET n = n + 1 WHERE id < 3
+            a: DECLARE v CURSOR FOR SELECT {value} FROM generate_series(1, 2); FETCH ALL v => waits
+            b: COMMIT
+            a resumes => 11 21
+            a: COMMIT",
+            fetcher(volatility)
+        );
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_conflict_on_a_pointer_is_not_blamed_on_a_table_lock() {
+    let mut sessions = Sessions::by_default().await;
+    // Without a foreign key, the row has no guard key to conflict on.
+    let script = "
+        a: DROP TABLE child
+        a: BEGIN; SELECT min(id) FROM t => 1
+        b: UPDATE t SET id = 5 WHERE id = 1
+        a: LOCK t; INSERT INTO t VALUES (6, 60)";
+    sessions.run(script).await;
+    let error = sessions.client("a").batch_execute("COMMIT").await.unwrap_err();
+    let detail = error.as_db_error().unwrap().detail().unwrap();
+    assert!(detail.starts_with("Another transaction has changed"), "{detail}");
 }

@@ -22,11 +22,9 @@ pub(in crate::engine) struct CursorPlan {
     pub(super) values: Vec<usize>,
     pub(in crate::engine) is_scrollable: bool,
     /// Whether it calls a volatile routine, and locks nothing.
-    pub(super) is_volatile: bool,
+    pub(in crate::engine) is_volatile: bool,
     /// Whether it calls any volatile function, also a built-in one.
     pub(super) has_effects: bool,
-    /// Whether one of its routines may fetch from another cursor.
-    pub(in crate::engine) may_fetch: bool,
     /// The tables that it reads.
     pub(super) tables: Vec<Oid>,
     pub(super) keys: Arc<RowKeys>,
@@ -76,10 +74,8 @@ impl CursorPlan {
         let Self { keys, tables, .. } = Self::of_query(query, binder);
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
         let mut is_volatile = false;
-        let (mut has_effects, mut may_fetch) = (false, false);
+        let mut has_effects = false;
         query.plan.visit_exprs(&mut |node| {
-            may_fetch |= matches!(&node.kind, Kind::Routine { callee, .. }
-                if binder.catalog.may_fetch(&callee.routine));
             has_effects |= node.own_volatility() == Volatility::Volatile;
             is_volatile |= matches!(&node.kind, Kind::Routine { callee, .. }
                 if callee.routine.volatility == Volatility::Volatile);
@@ -90,7 +86,6 @@ impl CursorPlan {
             is_scrollable,
             is_volatile: is_volatile && !keys.is_locking,
             has_effects,
-            may_fetch,
             tables,
             keys,
         })

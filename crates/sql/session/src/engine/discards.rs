@@ -1,15 +1,16 @@
-//! Keeps a replay from destroying objects and rows that the first run did not.
+//! Keeps a replay from destroying rows and roles that the first run did not.
 //!
 //! In PostgreSQL, a writer waits from DROP TABLE or TRUNCATE to the end of that transaction block,
 //! and its rows survive. Here it commits, and the block has a conflict. A replay would give the
 //! same results and discard the new rows, too. So it first compares the table with a snapshot from
 //! the time of the statement. Nor does a command tag show which objects IF EXISTS, CASCADE or a
-//! name has reached, so the two runs are compared by what they have dropped.
+//! name has reached, so the two runs are compared by what they have dropped. Mere definitions
+//! are exempt: programs that start at the same time replace each other's views and triggers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Catalog, Object, Table};
+use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
@@ -25,56 +26,58 @@ pub(super) struct Discardable {
     catalog: Arc<Catalog>,
 }
 
-/// What a transaction can drop of an object.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
-    Whole,
-    Column(u32),
-    /// An index, a constraint or any other part with an OID.
-    Numbered(u32),
-}
-
-fn parts(object: &Object) -> BTreeSet<Part> {
-    let generation = object.as_sequence().map(|sequence| sequence.generation);
-    let mut numbers = object.numbers();
-    // A rewrite or a restart replaces these, and drops nothing.
-    numbers.retain(|number| ![Some(object.oid().0), object.lock_id(), generation].contains(&Some(*number)));
-    let columns = object.columns().map(|column| Part::Column(column.id));
-    columns.chain(numbers.into_iter().map(Part::Numbered)).collect()
-}
+/// A table whose values a transaction destroys: those of one column, or else all.
+pub(super) type Loss = (Oid, Option<u32>);
 
 impl TransactionState {
-    /// The committed objects and parts that it has dropped.
-    fn dropped(&self) -> BTreeSet<(Oid, Part)> {
-        let mut all = BTreeSet::new();
-        for old in self.before.differing(&self.catalog) {
-            let Some(new) = self.catalog.object(old.oid()) else {
-                all.insert((old.oid(), Part::Whole));
+    /// The committed tables and columns that it has dropped, and these `emptied` tables. Values
+    /// that are computed from others do not count.
+    fn losses<'a>(&self, emptied: impl Iterator<Item = &'a Table>) -> BTreeSet<Loss> {
+        let mut all: BTreeSet<Loss> = emptied.map(|table| (table.oid, None)).collect();
+        for old in changed_tables(&self.before, &self.catalog) {
+            let Some(new) = self.catalog.table(old.oid) else {
+                all.insert((old.oid, None));
                 continue;
             };
-            let kept = parts(new);
-            let lost = parts(old).into_iter().filter(|part| !kept.contains(part));
-            all.extend(lost.map(|part| (old.oid(), part)));
+            let stored = old
+                .columns
+                .iter()
+                .filter(|column| !column.is_hidden && column.generated.is_none());
+            let lost = stored.filter(|column| new.columns.iter().all(|kept| kept.id != column.id));
+            all.extend(lost.map(|column| (old.oid, Some(column.id))));
         }
+        all.retain(|(oid, _)| {
+            self.before
+                .table(*oid)
+                .is_some_and(|table| table.materialized.is_none())
+        });
         all
     }
 
-    /// Refuses this replay if it has dropped something that the `first` run has not, or emptied a
-    /// table that was unknown to it. `context`: the session's, with the roles of the first run.
-    pub(super) async fn check_drops(&self, first: &Self, context: &Context) -> SqlResult<()> {
+    /// Refuses this replay if it has destroyed values or removed a role that the `first` run has
+    /// not. `context`: the session's, with the roles of the first run.
+    pub(super) async fn check_drops(&mut self, first: &Self, context: &Context) -> SqlResult<()> {
         let refuse = |what: String| {
             let why = format!("it would destroy more than the first run has, in {what}");
             Err(SqlError::new(state::OBJECT_IN_USE, why))
         };
-        let dropped = self.dropped();
-        let further = dropped.difference(&first.dropped()).next().map(|(oid, _)| *oid);
-        // With a snapshot of the rows, `Discardable::check` has been more exact.
-        let emptied = self
-            .discarded()
-            .map(|table| table.oid)
-            .find(|oid| first.discardable.is_none() && first.before.table(*oid).is_none());
-        if let Some(object) = further.or(emptied).and_then(|oid| self.before.object(oid)) {
-            return refuse(format!("{} \"{}\"", object.kind(), object.name()));
+        let known = &first.losses(first.replaced()) - &first.log.further_losses;
+        self.log.further_losses = &self.losses(self.discarded()) - &known;
+        let committed = self.workspace.committed();
+        for (oid, _) in &self.log.further_losses {
+            let Some(table) = self.before.table(*oid) else {
+                continue;
+            };
+            let (start, end) = rows_of(table);
+            let scan = Scan {
+                start,
+                end,
+                limit: 1,
+                ..Scan::default()
+            };
+            if !committed.scan(scan).await?.next().await?.is_empty() {
+                return refuse(format!("table \"{}\"", table.name));
+            }
         }
         let Some(record) = context.directory.0.record() else {
             return Ok(());
@@ -82,7 +85,6 @@ impl TransactionState {
         if !self.workspace.usage(&record.key()).await?.is_written {
             return Ok(());
         }
-        let committed = self.workspace.committed();
         let base = record.decode(value(&committed, &record.key()).await?)?;
         let ours = record.decode(value(&*self.txn, &record.key()).await?)?;
         let was_removed = |name: &str| {
@@ -92,20 +94,25 @@ impl TransactionState {
             })
         };
         let mut removed = ours.removed_after(base.last_removal()).into_iter();
-        match removed.find(|name| base.exists(name) && !was_removed(name)) {
+        match removed.find(|name| base.exists(name) && !ours.exists(name) && !was_removed(name)) {
             Some(name) => refuse(format!("role \"{name}\"")),
             None => Ok(()),
         }
     }
 
-    /// The tables that it has dropped or emptied without reading them. If it has read one, a replay
-    /// shows whether it would treat the new rows differently. Temporary ones have no other writers.
-    pub(super) fn discarded(&self) -> impl Iterator<Item = &Table> {
+    /// The tables that it has dropped, emptied or rewritten.
+    fn replaced(&self) -> impl Iterator<Item = &Table> {
         changed_tables(&self.before, &self.catalog).filter(|table| {
             let now = self.catalog.table(table.oid);
             now.is_none_or(|now| now.storage != table.storage)
-                && !self.scope.locks.has_read(table.storage)
-                && !self.before.is_temporary_schema(table.schema)
+        })
+    }
+
+    /// The tables that it has dropped or emptied without reading them. If it has read one, a replay
+    /// shows whether it would treat the new rows differently. Temporary ones have no other writers.
+    pub(super) fn discarded(&self) -> impl Iterator<Item = &Table> {
+        self.replaced().filter(|table| {
+            !self.scope.locks.has_read(table.storage) && !self.before.is_temporary_schema(table.schema)
         })
     }
 }

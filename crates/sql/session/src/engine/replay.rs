@@ -14,6 +14,7 @@ use futures::TryStreamExt;
 use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::encoding::row::undecoded::hash_exactly;
+use meridian_sql_types::error::state;
 use meridian_sql_types::random::Draws;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::numeric::Small;
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 
 pub(super) use self::log::{NoReplay, ReplayLog};
 use super::client::EngineSession;
+use super::conflict_queue::has_ended_wait;
 use super::frame::Frame;
 use super::plans::{Plannable, StatementPlan, kept_plan};
 use super::statement::Outcome;
@@ -81,6 +83,15 @@ impl Step {
     }
 }
 
+/// What a replay does with the statements that IF EXISTS or IF NOT EXISTS has skipped.
+#[derive(Clone, Copy, PartialEq)]
+enum Skipped {
+    /// They stay without effect, as the client was told.
+    LeaveOut,
+    /// They run again, because later statements need what they ensure.
+    Repeat,
+}
+
 impl EngineSession {
     /// Notes why the open transaction, if there is one, cannot be replayed.
     pub(super) fn forbid_replay(&mut self, reason: NoReplay) {
@@ -93,6 +104,21 @@ impl EngineSession {
     /// that run replaces the open one.
     pub(super) async fn replay(&mut self) -> Result<(), NoReplay> {
         let old = self.open.as_ref().ok_or_else(no_transaction)?;
+        if old.log.steps.iter().any(|step| step.is_skipped) {
+            match Box::pin(self.replay_with(Skipped::LeaveOut)).await {
+                Err(NoReplay::DifferentResult) => {}
+                Err(NoReplay::Failed(error))
+                    if !error.is_refusal()
+                        && !has_ended_wait(&error)
+                        && error.code != state::QUERY_CANCELED => {}
+                replayed => return replayed,
+            }
+        }
+        self.replay_with(Skipped::Repeat).await
+    }
+
+    async fn replay_with(&mut self, skipped: Skipped) -> Result<(), NoReplay> {
+        let old = self.open.as_ref().ok_or_else(no_transaction)?;
         assert!(old.log.is_complete(), "a replay would lose what the log lacks");
         self.cursors.lock().no_replay.clone().map_or(Ok(()), Err)?;
         let cursors = self.cursors.set_aside();
@@ -102,8 +128,9 @@ impl EngineSession {
             |before| Arc::new(Mutex::new(before.clone())),
         );
         let mut open = self.engine.reopen(old).await?;
-        let mut repeated = self.engine.repeat_steps(old, &mut open, &rewound).await;
-        if matches!(repeated, Ok(true)) && !open.changes.is_empty() {
+        let mut repeated = self.engine.repeat_steps(old, &mut open, &rewound, skipped).await;
+        // Without BEGIN, the statements count as having run just before their commit.
+        if matches!(repeated, Ok(true)) && !open.changes.is_empty() && self.block.is_explicit() {
             repeated = Box::pin(open.check_drops(old, &self.context))
                 .await
                 .map(|()| true);
@@ -140,6 +167,7 @@ impl Engine {
         old: &TransactionState,
         open: &mut TransactionState,
         sequences: &Arc<Mutex<SequenceState>>,
+        skipped: Skipped,
     ) -> SqlResult<bool> {
         let (mut loaded, mut savepoints) =
             (old.log.loaded.iter().peekable(), old.savepoints.iter().peekable());
@@ -161,7 +189,7 @@ impl Engine {
             };
             // Had the later writes or schema changes waited, this result would have stood too.
             let stands = step.is_leading_query && (has_skipped_grants || !old.changes.is_empty());
-            if stands || step.is_skipped {
+            if stands || step.is_skipped && skipped == Skipped::LeaveOut {
                 open.log.steps.push(step.clone());
                 continue;
             }
@@ -184,6 +212,11 @@ impl Engine {
                 return Ok(false);
             }
             open.log.steps.push(step.clone());
+        }
+        // Another statement has now skipped its work, or no longer does. The reason for leaving one
+        // out may have been that work, as with an index that CREATE TABLE IF NOT EXISTS has made.
+        if skipped == Skipped::LeaveOut && open.changes.len() != old.changes.len() {
+            return Ok(false);
         }
         let named = std::mem::take(&mut *open.scope.named_roles.lock());
         if let Some(step) = old.log.steps.first().filter(|_| !named.is_empty()) {

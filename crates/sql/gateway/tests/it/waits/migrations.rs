@@ -403,11 +403,8 @@ async fn a_replay_does_nothing_that_the_first_run_has_skipped() {
 async fn a_replay_destroys_nothing_that_the_first_run_has_not() {
     let (create, has_row) = ("CREATE TABLE s.x AS SELECT true", "(TABLE s.x)");
     let cases = [
-        (
-            "DROP TABLE IF EXISTS s.x, s.y",
-            "CREATE TABLE s.x ()",
-            "NOT EXISTS (TABLE s.x)",
-        ),
+        ("DROP TABLE IF EXISTS s.x, s.y", create, has_row),
+        ("DROP TABLE IF EXISTS s.x; CREATE TABLE s.x ()", create, has_row),
         ("DO 'BEGIN DROP TABLE IF EXISTS s.x; END'", create, has_row),
         (
             "CREATE TABLE IF NOT EXISTS s.x (); DROP TABLE s.x",
@@ -415,21 +412,11 @@ async fn a_replay_destroys_nothing_that_the_first_run_has_not() {
             has_row,
         ),
         ("CREATE TABLE IF NOT EXISTS s.x (); TRUNCATE s.x", create, has_row),
-        ("DROP SCHEMA s CASCADE", "CREATE VIEW s.x AS SELECT true", has_row),
-        (
-            "DROP VIEW s.v",
-            "DROP VIEW s.v; CREATE VIEW s.v AS SELECT true",
-            "(TABLE s.v)",
-        ),
+        ("DROP SCHEMA s CASCADE", create, has_row),
         (
             "ALTER TABLE s.y DROP IF EXISTS a",
-            "ALTER TABLE s.y ADD a int",
-            "NOT EXISTS (SELECT a FROM s.y)",
-        ),
-        (
-            "ALTER TABLE s.y DROP CONSTRAINT IF EXISTS k, ADD b int",
-            "ALTER TABLE s.y ADD CONSTRAINT k CHECK (true)",
-            "EXISTS (SELECT FROM pg_constraint WHERE conname = 'k')",
+            "ALTER TABLE s.y ADD a bool DEFAULT true",
+            "(SELECT a FROM s.y)",
         ),
         (
             "DROP ROLE IF EXISTS r, g",
@@ -441,7 +428,7 @@ async fn a_replay_destroys_nothing_that_the_first_run_has_not() {
     for (change, other, survives) in cases {
         script += &format!(
             "
-            a: CREATE SCHEMA s; CREATE TABLE s.y (); CREATE VIEW s.v AS SELECT false
+            a: CREATE SCHEMA s; CREATE TABLE s.y AS SELECT 1 AS n
             a: BEGIN; {change}; UPDATE t SET n = n + 1
             c: {other}; UPDATE t SET n = n + 1
             a: COMMIT => error 40001
@@ -449,6 +436,54 @@ async fn a_replay_destroys_nothing_that_the_first_run_has_not() {
         );
     }
     by_default(&script).await;
+}
+
+/// In the first round the DROP skips, and in the second it finds what `c` then replaces.
+#[tokio::test]
+async fn programs_that_start_together_replace_the_definitions_of_each_other() {
+    let mut script = "a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END'".to_owned();
+    for start in [
+        "DROP VIEW IF EXISTS v; CREATE VIEW v AS SELECT 1",
+        "DROP FUNCTION IF EXISTS g; CREATE FUNCTION g() RETURNS int RETURN 1",
+        "DROP TRIGGER IF EXISTS r ON t; CREATE TRIGGER r AFTER DELETE ON t EXECUTE FUNCTION f()",
+        "DROP POLICY IF EXISTS p ON t; CREATE POLICY p ON t USING (true)",
+        "ALTER TABLE t DROP CONSTRAINT IF EXISTS k, ADD CONSTRAINT k CHECK (true)",
+        "DROP TABLE IF EXISTS x; CREATE TABLE x (id serial PRIMARY KEY)",
+    ] {
+        script += &format!("\na: BEGIN; {start}\nc: {start}\na: COMMIT").repeat(2);
+    }
+    script += "
+        a: BEGIN; DROP ROLE IF EXISTS r; CREATE ROLE r
+        c: CREATE ROLE r
+        a: COMMIT";
+    by_default(&script).await;
+}
+
+/// The advisory lock holds `a` between its schema changes and their commit.
+#[tokio::test]
+async fn statements_without_begin_replace_a_table_that_was_filled_meanwhile() {
+    let script = "
+        b: SELECT pg_advisory_lock(1)
+        a: DROP TABLE IF EXISTS x; CREATE TABLE x AS SELECT 1; SELECT FROM pg_advisory_lock(1) WHERE random() > 1 => waits
+        c: CREATE TABLE x AS SELECT 2
+        b: SELECT pg_advisory_unlock(1) => t
+        a resumes
+        a: TABLE x => 1";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_replay_repeats_a_skipped_statement_that_others_need() {
+    let script = "
+        a: BEGIN; CREATE TABLE IF NOT EXISTS x (n int UNIQUE); CREATE UNIQUE INDEX IF NOT EXISTS x_n_key ON x (n)
+        c: CREATE TABLE x (n int)
+        a: COMMIT
+        a: SELECT to_regclass('x_n_key') => x_n_key
+        a: BEGIN; CREATE TABLE IF NOT EXISTS x (n int); INSERT INTO x VALUES (1)
+        c: DROP TABLE x
+        a: COMMIT
+        a: TABLE x => 1";
+    by_default(script).await;
 }
 
 #[tokio::test]

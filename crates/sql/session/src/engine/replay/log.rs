@@ -1,5 +1,6 @@
 //! The log from which a transaction is replayed, and the reasons against a replay.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use meridian_sql_executor::SequenceState;
@@ -8,6 +9,7 @@ use meridian_sql_types::random::Draws;
 use meridian_sql_types::{Context, SqlError};
 
 use super::Step;
+use crate::engine::discards::Loss;
 use crate::engine::loaded::Loaded;
 use crate::engine::lock_table::lock_of;
 use crate::engine::retained::STATEMENT_BYTES;
@@ -57,6 +59,8 @@ pub(in crate::engine) struct ReplayLog {
     pub(in crate::engine) loaded: Vec<Loaded>,
     /// What `currval` and `lastval` knew before the first step.
     pub(in crate::engine) sequences_before: OnceLock<SequenceState>,
+    /// What only a replay has dropped, while it held no rows. The next replay must look again.
+    pub(in crate::engine) further_losses: BTreeSet<Loss>,
     /// The first reason why the log is incomplete.
     forbidden: Option<NoReplay>,
     held: Held,
@@ -70,6 +74,7 @@ impl ReplayLog {
             steps: Vec::new(),
             loaded: Vec::new(),
             sequences_before: OnceLock::new(),
+            further_losses: BTreeSet::new(),
             forbidden: None,
             held,
             tree_bytes: 0,

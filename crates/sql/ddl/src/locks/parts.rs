@@ -87,9 +87,9 @@ impl Ddl<'_> {
             {
                 self.lock_own_row(oid)
             }
-            ast::Ddl::Role(_) | ast::Ddl::DropOwned { .. } | ast::Ddl::ReassignOwned { .. }
-                if old.lock_id().is_some() =>
-            {
+            // DROP ROLE usually follows, which a GRANT for a column to that role must not pass.
+            ast::Ddl::DropOwned { .. } if old.lock_id().is_some() => self.lock_all_privileges(oid),
+            ast::Ddl::Role(_) | ast::Ddl::ReassignOwned { .. } if old.lock_id().is_some() => {
                 self.lock_own_row(oid)
             }
             // PostgreSQL stores the OID of a role, so a new name changes no object.

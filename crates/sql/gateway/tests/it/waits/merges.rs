@@ -683,18 +683,8 @@ async fn a_merged_database_keeps_no_privilege_for_the_old_name_of_a_role() {
 #[tokio::test]
 async fn a_grant_for_a_column_passes_the_changes_of_roles_in_its_table() {
     let setup = "CREATE ROLE k0; CREATE ROLE k1; CREATE ROLE k2; CREATE ROLE k3; CREATE ROLE k4; \
-        GRANT ALL ON t TO k1, k2, k3; ALTER TABLE child OWNER TO k4";
+        GRANT ALL ON t TO k3; ALTER TABLE child OWNER TO k4";
     let cases = [
-        [
-            "DROP OWNED BY k1",
-            "GRANT SELECT (n) ON t TO k0",
-            "has_column_privilege('k0', 't', 'n', 'SELECT') AND NOT has_table_privilege('k1', 't', 'SELECT')",
-        ],
-        [
-            "GRANT SELECT (u) ON t TO k0",
-            "DROP OWNED BY k2",
-            "has_column_privilege('k0', 't', 'u', 'SELECT') AND NOT has_table_privilege('k2', 't', 'SELECT')",
-        ],
         [
             "ALTER ROLE k3 RENAME TO k5",
             "GRANT UPDATE (n) ON t TO k0",
@@ -717,4 +707,18 @@ async fn a_grant_for_a_column_passes_the_changes_of_roles_in_its_table() {
         ],
     ];
     overtake(setup, &cases).await;
+}
+
+/// In PostgreSQL, DROP OWNED misses the new privilege, and DROP ROLE then fails.
+#[tokio::test]
+async fn the_drop_of_a_role_with_its_privileges_waits_for_a_grant_for_a_column() {
+    let script = "
+        a: SET meridian.read_committed = on; CREATE ROLE k; GRANT SELECT ON t TO k
+        b: SET meridian.read_committed = on
+        a: BEGIN; GRANT UPDATE (n) ON t TO k
+        b: DROP OWNED BY k; DROP ROLE k; CREATE ROLE k => waits
+        a: COMMIT
+        b resumes
+        b: SELECT has_column_privilege('k', 't', 'n', 'UPDATE') => f";
+    Sessions::by_default().await.run(script).await;
 }

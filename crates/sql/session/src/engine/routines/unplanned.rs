@@ -123,8 +123,8 @@ impl<'a> RoutineStatement<'a> {
         let changing = host.begin_change();
         let done = Ddl::run(frame, &host.numbers, statement, tree, name, false).await?;
         drop(changing);
-        // The other locks are taken when the client's statement ends, or one that restarts alone.
-        // By then the body's timeout and handlers are gone.
+        // The other locks are taken at the end of the client's statement, or of a body's statement
+        // that restarts alone. By then the body's timeout and handlers are gone.
         let has_timeout = Waiting::of(&frame.env.context).timeout_ms > 0;
         if has_timeout && frame.run.locking.is_read_committed || spi.has_own_waits(&frame.env.context) {
             let committed = Arc::clone(&host.pending.lock().committed);

@@ -204,6 +204,7 @@ impl ExecutionContext {
             self.note_call(call);
             return Ok(true);
         }
+        Box::pin(self.await_earlier_writes(env)).await?;
         let began = self.now();
         if waits {
             self.transaction.held.release_tentative(&[]).await;

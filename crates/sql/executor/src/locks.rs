@@ -239,6 +239,20 @@ impl ExecutionContext {
         }
     }
 
+    /// READ COMMITTED: waits for the statement's earlier writes, before a request that cannot
+    /// carry their locks.
+    pub(crate) async fn await_earlier_writes(&self, env: &Env) -> SqlResult<()> {
+        if !self.locking.is_read_committed || self.locking.snapshot.is_none() {
+            return Ok(());
+        }
+        self.note_overtaking();
+        let is_shared = |storage| self.is_shared_table(storage, env);
+        if self.has_skipped(true) {
+            self.await_skipped(env, is_shared).await?;
+        }
+        self.lock_earlier_writes(env, is_shared).await
+    }
+
     /// [`Self::try_for`] for locks that the client has asked for. Those of the statement's earlier
     /// writes are tried in the same round trip. If one is busy, it waits for them first.
     pub(crate) async fn try_after_writes(

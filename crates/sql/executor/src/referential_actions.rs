@@ -324,7 +324,8 @@ impl Writer<'_> {
             rows.sort_by_cached_key(&cause_of);
             for row in &*rows {
                 let (key, cause) = (self.key(row)?, cause_of(row).unwrap_or_default());
-                self.placed.insert(key.clone(), self.run.turns.caused_by(cause));
+                let place = self.run.turns.caused_by(cause, self.table.oid);
+                self.placed.insert(key.clone(), place);
                 causes.insert(key, cause);
             }
         }

@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::{Datum, Oid};
 use meridian_types::Lock;
+use parking_lot::Mutex;
 
 use crate::Writer;
 
@@ -87,8 +88,8 @@ pub(crate) const LAST_TURN: Turn = (Place::LAST, Step::Trigger);
 #[derive(Default)]
 pub(crate) struct Turns {
     numbered: AtomicI64,
-    /// The last place among the rows of cascades.
-    deepest: AtomicI64,
+    /// For each table, the last place among its rows that cascades have changed.
+    last: Mutex<BTreeMap<Oid, Place>>,
 }
 
 impl Turns {
@@ -100,14 +101,18 @@ impl Turns {
 
     /// A place behind all so far.
     pub(crate) fn next(&self) -> Place {
-        Place::of(self.numbers(1)).max(Place(self.deepest.load(Relaxed)))
+        let own = Place::of(self.numbers(1));
+        self.last.lock().values().copied().fold(own, Place::max)
     }
 
-    /// The place for a row that a cascade from the row at `cause` changes.
-    pub(crate) fn caused_by(&self, cause: Place) -> Place {
-        let place = cause.child(self.numbers(1));
-        self.deepest.fetch_max(place.0, Relaxed);
-        place
+    /// The place for a row of this table that a cascade from the row at `cause` changes. It never
+    /// precedes an earlier one of the table: two foreign keys may change the same row, and its
+    /// triggers must see its versions in their order.
+    pub(crate) fn caused_by(&self, cause: Place, table: Oid) -> Place {
+        let mut tables = self.last.lock();
+        let last = tables.entry(table).or_default();
+        *last = cause.child(self.numbers(1)).max(*last);
+        *last
     }
 }
 

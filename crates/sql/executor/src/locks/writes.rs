@@ -403,12 +403,12 @@ impl ExecutionContext {
 
     /// Notes further locks for one row, unless the transaction has many already.
     pub(crate) fn want_optional_locks(&self, new: Vec<Lock>) {
-        let locks = &mut self.statement.write_locks.lock().locks;
+        let noted = &mut *self.statement.write_locks.lock();
         if new
             .last()
-            .is_some_and(|last| self.has_room(locks.len(), MAX_OPTIONAL_LOCKS, last))
+            .is_some_and(|last| self.has_room(noted.count(), MAX_OPTIONAL_LOCKS, last))
         {
-            locks.extend(new);
+            noted.locks.extend(new);
         }
     }
 

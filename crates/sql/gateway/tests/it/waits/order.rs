@@ -160,6 +160,65 @@ async fn the_cascades_of_one_row_precede_those_of_the_next() {
     read_committed(&script).await;
 }
 
+/// The first foreign key refers to the second row that is deleted.
+#[tokio::test]
+async fn triggers_see_the_versions_of_a_row_in_their_order_when_two_cascades_change_it() {
+    let script = format!(
+        "{TABLES}
+        a: CREATE TABLE link (source int REFERENCES item ON DELETE SET NULL, \
+            target int REFERENCES item ON DELETE SET NULL)
+        a: CREATE FUNCTION copies() RETURNS trigger LANGUAGE plpgsql AS \
+            'BEGIN UPDATE summary SET n = num_nulls(NEW.source, NEW.target); RETURN NULL; END'
+        a: CREATE TRIGGER g AFTER UPDATE ON link FOR EACH ROW EXECUTE FUNCTION copies()
+        a: INSERT INTO item VALUES (1), (2); INSERT INTO link VALUES (2, 1)
+        a: BEGIN; DELETE FROM item; COMMIT
+        a: TABLE summary => 1|2"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_session_lock_follows_the_earlier_writes_of_its_routine() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(TABLES).await;
+    sessions.run("a: INSERT INTO item VALUES (1, 0)").await;
+    for (begin, end) in [("BEGIN;", "COMMIT;"), ("", "")] {
+        for function in ["pg_advisory_lock", "pg_try_advisory_lock"] {
+            let script = format!(
+                "
+                b: BEGIN; UPDATE item SET n = 10
+                a: {begin} DO 'BEGIN UPDATE item SET n = n + 1; PERFORM {function}(1); END' => waits
+                b: SELECT pg_try_advisory_lock(1), pg_advisory_unlock(1) => t|t
+                b: COMMIT
+                a resumes
+                a: {end} SELECT n, pg_advisory_unlock(1) FROM item => 11|t
+                b: SELECT pg_try_advisory_xact_lock(1) => t"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+/// `c` releases the row with the lower key while the commit waits for the one that it needs first.
+#[tokio::test]
+async fn a_commit_waits_for_deferred_references_in_their_order() {
+    let script = format!(
+        "{TABLES}
+        a: CREATE TABLE note (item int REFERENCES item DEFERRABLE INITIALLY DEFERRED)
+        a: INSERT INTO item VALUES (1), (2)
+        b: BEGIN; SELECT FROM item WHERE id = 2 FOR UPDATE
+        c: BEGIN; {LOCK}
+        a: BEGIN; INSERT INTO note VALUES (2); INSERT INTO note VALUES (1)
+        a: COMMIT => waits
+        c: COMMIT
+        a waits for b
+        b: {LOCK}; COMMIT
+        a resumes
+        a: SELECT count(*) FROM note => 2"
+    );
+    read_committed(&script).await;
+}
+
 #[tokio::test]
 async fn merge_locks_new_keys_in_the_order_of_its_source() {
     let merge = |source: &str, set: &str| {

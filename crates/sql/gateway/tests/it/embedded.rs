@@ -158,7 +158,7 @@ impl Embedded {
             .build()
             .unwrap();
         let starting = runtime.spawn(Cluster::start(layout.options(directory.path())));
-        let runtime = OwnRuntime(Some(runtime));
+        let (handle, runtime) = (runtime.handle().clone(), OwnRuntime(Some(runtime)));
         let cluster = starting.await.unwrap().unwrap();
         let mut nodes = Vec::new();
         for (_, address) in cluster.postgres_addresses() {
@@ -169,7 +169,7 @@ impl Embedded {
         }
         Self {
             nodes,
-            relay: Relay::to(cluster.address().unwrap()),
+            relay: Relay::to(cluster.address().unwrap(), handle),
             cluster,
             runtime,
             _directory: directory,

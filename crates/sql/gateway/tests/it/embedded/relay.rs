@@ -20,6 +20,7 @@ use meridian_client::{Client, KvError, Timestamp};
 use meridian_rpc::direct::{self, Messages};
 use meridian_types::{ClusterVersion, limits};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -79,15 +80,21 @@ impl State {
 #[derive(Clone)]
 pub struct Relay {
     router: SocketAddr,
+    /// That of the cluster.
+    runtime: Handle,
     state: Arc<Mutex<State>>,
 }
 
 type Answer<T> = BoxFuture<'static, Result<Response<Messages<T>>, Status>>;
 
 impl Relay {
-    pub(super) fn to(router: SocketAddr) -> Self {
+    pub(super) fn to(router: SocketAddr, runtime: Handle) -> Self {
         let state = Arc::default();
-        Self { router, state }
+        Self {
+            router,
+            runtime,
+            state,
+        }
     }
 
     /// A client whose requests pass the relay. Its transactions may change tables.
@@ -138,6 +145,9 @@ impl Relay {
     }
 
     pub(super) fn channel(&self) -> Channel {
+        // The router closes a connection that leaves a ping unanswered for two seconds. A long
+        // statement can block the test's thread for longer, so this one runs beside the server.
+        let _entered = self.runtime.enter();
         let endpoint = Endpoint::from_shared(format!("http://{}", self.router));
         endpoint.unwrap().connect_lazy()
     }

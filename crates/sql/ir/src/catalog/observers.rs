@@ -23,26 +23,16 @@ pub(super) const DYNAMIC_SQL: [&str; 3] = ["execute", "ts_stat", "ts_rewrite"];
 impl Catalog {
     /// Whether a routine may see, or change, the rows that its calling statement has written.
     pub fn observes_writes(&self, routine: &Routine) -> bool {
-        let mut search = Search::new(self, routine);
+        let mut search = Search {
+            catalog: self,
+            waiting: vec![(routine, false)],
+            seen: BTreeSet::new(),
+            has_implicit_calls: false,
+        };
         while let Some((next, is_below_volatile)) = search.waiting.pop() {
             let sees_writes = is_below_volatile || next.volatility == Volatility::Volatile;
             if search.seen.insert((next.oid, sees_writes)) && search.visit(next, sees_writes) {
                 return true;
-            }
-        }
-        false
-    }
-
-    /// Whether a routine, or one that it names, may move a cursor that it has not opened.
-    pub fn may_fetch(&self, routine: &Routine) -> bool {
-        let is_fetch = |name: String| ["fetch", "move", "execute"].contains(&name.as_str());
-        let mut search = Search::new(self, routine);
-        while let Some((next, _)) = search.waiting.pop() {
-            if search.seen.insert((next.oid, false)) {
-                search.visit(next, false);
-                if next.texts().flat_map(names).any(is_fetch) {
-                    return true;
-                }
             }
         }
         false
@@ -79,16 +69,7 @@ struct Search<'c> {
     has_implicit_calls: bool,
 }
 
-impl<'c> Search<'c> {
-    fn new(catalog: &'c Catalog, routine: &'c Routine) -> Self {
-        Self {
-            catalog,
-            waiting: vec![(routine, false)],
-            seen: BTreeSet::new(),
-            has_implicit_calls: false,
-        }
-    }
-
+impl Search<'_> {
     /// Queues what a routine may call. Returns whether the routine itself observes writes.
     fn visit(&mut self, routine: &Routine, sees_writes: bool) -> bool {
         let catalog = self.catalog;

@@ -351,6 +351,22 @@ fn the_keys_beside_a_long_row_are_those_of_release_0_1_35() {
     );
 }
 
+/// Like those keys, the pointers of a changed primary key are only ever deleted.
+#[test]
+fn the_pointers_of_a_moved_row_are_those_of_release_0_1_35() {
+    let row = |key: &[u8]| [&keys::index(7, 1)[..], key].concat();
+    let (side, step) = (keys::index(7, 0), bytes("00000000000000000000000000000009"));
+    let departure = [&side[..], b"mold", &step, b"\0new"].concat();
+    let arrival = [&side[..], b"mnew", &step, b"\x01"].concat();
+    let (old, new) = (row(b"old"), row(b"new"));
+    assert_eq!(keys::Move::pointers(&old, &new, 9), [&departure[..], &arrival]);
+    assert_eq!(keys::Move::read(&new, &arrival), Some(keys::Move::Replaced));
+    assert_eq!(
+        keys::Move::read(&old, &departure),
+        Some(keys::Move::To(new.into(), 9))
+    );
+}
+
 /// The rows of all views, for a session that reads dates otherwise than their author did.
 async fn view_rows(cluster: &Embedded) -> Vec<String> {
     let mut found = Vec::new();

@@ -365,6 +365,11 @@ fn the_pointers_of_a_moved_row_are_those_of_release_0_1_35() {
         keys::Move::read(&old, &departure),
         Some(keys::Move::To(new.into(), 9))
     );
+    // Both row keys are cut, so nobody may follow such a pointer.
+    let (long, cut) = (row(&[b'x'; 2_001]), [b'x'; 2_000]);
+    let departure = [&side[..], b"m", &cut, &step, b"\0", &cut].concat();
+    assert_eq!(keys::Move::pointers(&long, &long, 9)[0], departure);
+    assert_eq!(keys::Move::read(&long, &departure), None);
 }
 
 /// The rows of all views, for a session that reads dates otherwise than their author did.

@@ -66,8 +66,6 @@ use super::Engine;
 use super::locks::rows_of;
 use super::statistics::Statistics;
 
-/// How many rows the first step reads at most.
-const FIRST_ROWS: u64 = 500;
 /// After so many conflicts in a row, a builder locks the next row. Other rows than those with
 /// very many entries pass sooner, because the winner of a conflict has written their entries.
 const CONFLICTS_BEFORE_LOCK: usize = 16;
@@ -89,7 +87,7 @@ pub struct Pace {
 impl Pace {
     pub fn new(limit: u64) -> Self {
         Self {
-            rows: limit.min(FIRST_ROWS),
+            rows: limit,
             limit,
             conflicts: 0,
         }

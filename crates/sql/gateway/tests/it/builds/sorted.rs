@@ -15,7 +15,7 @@ use meridian_sql_gateway::ClientStore;
 use meridian_types::LockerId;
 
 use super::watched::{self, Held, Moment};
-use super::{empty, engine, run};
+use super::{empty, engine, entries, run};
 use crate::embedded::{Embedded, Layout};
 use crate::server::{Server, code, rows};
 
@@ -293,4 +293,29 @@ async fn a_pass_gives_way_to_writers_of_other_nodes_that_leave_its_entries_alone
         built.unwrap().unwrap();
         assert_eq!(pauses.load(Relaxed) > 0, gives_way, "{text}");
     }
+}
+
+#[tokio::test]
+async fn no_entry_is_written_before_the_sorted_ones() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let store = empty(&cluster).await;
+    let plain = engine(store(), 0);
+    let mut user = plain.session("me", &[]).unwrap();
+    let table = "CREATE TABLE t (id int PRIMARY KEY, a int);
+        INSERT INTO t SELECT n, -n FROM generate_series(1, 1000) n";
+    run(&mut user, table).await.unwrap();
+    run(&mut user, "CREATE INDEX ASYNC built ON t (a)").await.unwrap();
+    let count = async || entries(&cluster).await.values().map(Vec::len).sum::<usize>();
+    let before = count().await;
+    let (sender, mut held) = mpsc::unbounded();
+    let chunks = Arc::new(HeldChunks(store(), Moment::Before, sender));
+    let builder = Engine::new(chunks, Arc::new(|| 60_000_000), Options::default());
+    let mut at_first_chunk = None;
+    let on_held = async |_: Moment| {
+        at_first_chunk.get_or_insert(count().await);
+        true
+    };
+    let built = watched::run(builder.continue_building(), &mut held, on_held).await;
+    built.unwrap().unwrap();
+    assert_eq!((at_first_chunk, count().await), (Some(before), before + 1000));
 }

@@ -236,6 +236,10 @@ impl Engine {
                     pace.is_steady() && !is_locked && obstacle.is_none() && open.workspace.is_unlimited();
                 let last = if is_scanned {
                     Some(complete(open, table, &mut job).await?)
+                } else if is_bulk && !is_own {
+                    // A builder's first step only claims the job. Its entries would lie all over
+                    // the index, and storage would have to compact the pass's sorted files with them.
+                    None
                 } else if (is_bulk && self.continue_pass(passes, table, &mut job, rows).boxed().await?)
                     || passes.skip(txn, table, &mut job).await?
                 {

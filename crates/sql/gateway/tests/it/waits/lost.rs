@@ -141,6 +141,28 @@ async fn a_packed_lock_for_update_conflicts_with_a_key_share() {
     }
 }
 
+/// Here the table of the packed lock becomes the layer.
+#[tokio::test]
+async fn a_layer_of_rows_for_update_conflicts_with_a_key_share_or_a_reference() {
+    let share = "SELECT FROM many WHERE id = 10099 FOR KEY SHARE";
+    let delete = "DELETE FROM many WHERE id = 10099;";
+    for (change, meanwhile, expected) in [
+        ("", share, "error 40001"),
+        (delete, share, "error 40001"),
+        (delete, "INSERT INTO part VALUES (10099)", "error 23503"),
+    ] {
+        let first = format!(
+            "CREATE TABLE many (id int PRIMARY KEY); INSERT INTO many SELECT generate_series(1, 10100);
+             CREATE TABLE part (whole int REFERENCES many);
+             COMMIT; BEGIN; SELECT count(*) FROM (SELECT FROM many ORDER BY id FOR UPDATE) s;
+             {change} SELECT count(*) FROM child"
+        );
+        let meanwhile = format!("{meanwhile}; INSERT INTO child VALUES (1)");
+        let answer = lose_locks(&mut Sessions::by_default().await, &first, &meanwhile, OTHER).await;
+        assert_eq!(answer, expected, "{change} | {meanwhile}");
+    }
+}
+
 #[tokio::test]
 async fn a_key_change_among_many_updates_conflicts_with_a_key_share() {
     // Only the second commit needs a layer.

@@ -229,7 +229,7 @@ impl ExecutionContext {
     /// Runs the checks that were postponed, and the AFTER triggers.
     pub async fn end_postponing(&self, env: &Arc<Env>) -> SqlResult<()> {
         let postponed = self.postponed.lock().take().unwrap_or_default();
-        self.check_all(postponed.checks, env).await?;
+        self.check_all(postponed.checks, false, env).await?;
         Box::pin(self.fire_after(env)).await
     }
 
@@ -281,9 +281,9 @@ impl ExecutionContext {
         Box::pin(self.fire_deferred(modes, env)).await?;
         let deferred = self.transaction.deferred.lock().clone();
         let Some(modes) = modes else {
-            self.check_all(deferred, env).await?;
+            self.check_all(deferred, true, env).await?;
             let rechecks = self.transaction.rechecks.lock().clone();
-            return self.check_all(rechecks, env).await;
+            return self.check_all(rechecks, false, env).await;
         };
         let (events, mut positions) = (deferred.events.clone(), 0..);
         let (mut chunks, mut waiting) = (deferred.into_chunks(), Checks::default());
@@ -292,7 +292,8 @@ impl ExecutionContext {
             let later = checks.extract_if(.., |check| modes.defers(check, &env.catalog));
             waiting.extend(later.filter(|_| !keeps_all));
             waiting.limit(self, env)?;
-            self.check(checks, env).await?;
+            self.check(self.without_retracted(checks, env).await?, env)
+                .await?;
         }
         if !keeps_all {
             *self.transaction.deferred.lock() = waiting;
@@ -300,11 +301,15 @@ impl ExecutionContext {
         Ok(())
     }
 
-    async fn check_all(&self, checks: Checks, env: &Arc<Env>) -> SqlResult<()> {
+    /// `are_deferred`: each is for one row. A postponed one stands for all rows with its values.
+    async fn check_all(&self, checks: Checks, are_deferred: bool, env: &Arc<Env>) -> SqlResult<()> {
         let is_long = self.show_checking(&checks, env);
         let mut chunks = checks.into_chunks();
-        while let Some(checks) = chunks.next().await? {
+        while let Some(mut checks) = chunks.next().await? {
             env.context.progress.advance(usize::from(is_long) * checks.len());
+            if are_deferred {
+                checks = self.without_retracted(checks, env).await?;
+            }
             self.check(checks, env).await?;
         }
         Ok(())

@@ -21,7 +21,7 @@ use super::ExecutionContext;
 use super::duplicates::{shown, violation};
 use super::key_types::KeyTypes;
 use super::locks::{Place, has_firm_locks};
-use super::parents::referenced_keys;
+use super::parents::{CHUNK, referenced_keys};
 use super::referring::{Search, Source};
 use super::rows::row_key;
 use super::sort::HashKey;
@@ -379,16 +379,71 @@ impl ExecutionContext {
         env: &Arc<Env>,
     ) -> SqlResult<bool> {
         let found = self.txn.get(vec![row_key(child, row)], false).await?;
-        if let Some(bytes) = found.into_iter().next().flatten() {
-            let referring = positions(child, &key.columns);
-            let is_needed = |position| referring.contains(&position);
-            let now = self.read_row(&*self.txn, child, bytes, &is_needed, env).await?;
-            if is_same(&values(&now, &referring), wanted) {
-                return Ok(true);
+        let stored = found.into_iter().next().flatten();
+        Ok(self.refers(child, key, stored, wanted, env).await?
+            || self
+                .has_referring(&Search::exact(child, key, wanted), env)
+                .await?)
+    }
+
+    /// Whether a stored row exists, and has these values.
+    async fn refers(
+        &self,
+        child: &Table,
+        key: &ForeignKey,
+        stored: Option<Bytes>,
+        wanted: &Row,
+        env: &Arc<Env>,
+    ) -> SqlResult<bool> {
+        let Some(bytes) = stored else { return Ok(false) };
+        let referring = positions(child, &key.columns);
+        let is_needed = |position| referring.contains(&position);
+        let now = self.read_row(&*self.txn, child, bytes, &is_needed, env).await?;
+        Ok(is_same(&values(&now, &referring), wanted))
+    }
+
+    /// Drops the deferred checks of rows that the transaction has since deleted, or given other
+    /// values. They would wait for a row that nothing refers to.
+    pub(crate) async fn without_retracted(
+        &self,
+        mut checks: Vec<PendingCheck>,
+        env: &Arc<Env>,
+    ) -> SqlResult<Vec<PendingCheck>> {
+        let mut doubtful: BTreeMap<(Oid, Oid), Vec<usize>> = BTreeMap::new();
+        for (position, check) in checks.iter().enumerate() {
+            if check.kind == CheckKind::Parent {
+                doubtful.entry(check.id).or_default().push(position);
             }
         }
-        let search = Search::exact(child, key, wanted);
-        self.has_referring(&search, env).await
+        let mut retracted = BTreeSet::new();
+        for (id, positions) in doubtful {
+            let found = resolve(&env.catalog, id);
+            let Some((child, key, _)) = found.filter(|(child, ..)| self.shows_retractions(child)) else {
+                continue;
+            };
+            for batch in positions.chunks(CHUNK) {
+                let keys = batch.iter().map(|at| row_key(child, &checks[*at].row)).collect();
+                for (at, stored) in batch.iter().zip(self.txn.get(keys, false).await?) {
+                    crate::pace(1).await;
+                    if !self.refers(child, key, stored, &checks[*at].values, env).await? {
+                        retracted.insert(*at);
+                    }
+                }
+            }
+        }
+        let mut positions = 0..;
+        checks.retain(|_| positions.next().is_none_or(|at| !retracted.contains(&at)));
+        Ok(checks)
+    }
+
+    /// Whether the transaction has updated or deleted rows of a table, and the others are certain
+    /// to be where their checks say. A row that only gets another key has no new check.
+    fn shows_retractions(&self, child: &Table) -> bool {
+        let (changes, moved) = (self.transaction.changes.of(child), &self.transaction.moved_tables);
+        changes.changed > changes.added
+            && !moved.is_used_and(|tables| tables.contains(&child.oid))
+            && (child.primary()).is_some_and(|index| index.expressions().next().is_none())
+            && (self.committed.as_ref()).is_none_or(|catalog| catalog.table(child.oid) == Some(child))
     }
 
     /// Whether the row that a foreign key means exists.

@@ -16,7 +16,7 @@ use super::rows::{as_stored, index_key, row_key_of};
 use super::write::Writer;
 
 /// How many referenced rows are read in one batch.
-const CHUNK: usize = 1_000;
+pub(super) const CHUNK: usize = 1_000;
 
 /// So many checks of a statement may run early. More are left for its end, and run in batches.
 const MAX_EARLY: usize = 256;

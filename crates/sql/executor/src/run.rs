@@ -91,6 +91,8 @@ pub struct TransactionScope {
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The foreign keys that some of its writes have bypassed, as in a replica's session.
     pub bypassed_keys: Mutex<BTreeSet<Oid>>,
+    /// The tables in which it has changed a primary key, even if that is undone.
+    pub(crate) moved_tables: Seldom<BTreeSet<Oid>>,
     /// The tables that it has written.
     pub written_tables: Mutex<BTreeSet<u32>>,
     /// Those of them that were published at its first write.
@@ -151,6 +153,7 @@ impl TransactionScope {
             deferred: Seldom::default(),
             constraints: Mutex::default(),
             bypassed_keys: Mutex::default(),
+            moved_tables: Seldom::default(),
             written_tables: Mutex::default(),
             recorded_tables: crate::RecordedTables::default(),
             changes: RowChanges::default(),

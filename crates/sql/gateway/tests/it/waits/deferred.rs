@@ -1,6 +1,7 @@
-//! `SET CONSTRAINTS … IMMEDIATE` checks the foreign keys against what others have committed.
+//! Deferred foreign keys. `SET CONSTRAINTS … IMMEDIATE` checks them against what others have
+//! committed, and like the commit it waits only where PostgreSQL does.
 
-use super::script::read_committed;
+use super::script::{Sessions, read_committed};
 
 const DEFER: &str = "a: ALTER TABLE child ALTER CONSTRAINT child_parent_fkey INITIALLY DEFERRED";
 
@@ -57,4 +58,55 @@ async fn it_finds_a_child_that_a_delete_has_waited_for() {
         a: SET CONSTRAINTS ALL IMMEDIATE => error 23503"
     );
     read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_check_does_not_wait_for_a_row_that_is_no_longer_referred_to() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(DEFER).await;
+    for change in [
+        "DELETE FROM child",
+        "UPDATE child SET parent = 2",
+        "UPDATE child SET parent = NULL",
+    ] {
+        for check in ["", "SET CONSTRAINTS ALL IMMEDIATE;"] {
+            let script = format!(
+                "
+                a: DELETE FROM child
+                a: BEGIN; INSERT INTO child VALUES (1, 1); {change}; UPDATE t SET n = 0 WHERE id = 3
+                b: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+                b: UPDATE t SET n = 1 WHERE id = 3 => waits
+                a: {check} COMMIT
+                b resumes
+                b: COMMIT"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reference_that_outlasts_the_changes_of_its_row_is_checked() {
+    let mut sessions = Sessions::read_committed().await;
+    let tables = "a: CREATE TABLE keyless (id int, parent int REFERENCES t INITIALLY DEFERRED)
+        a: CREATE TABLE swappable (id int PRIMARY KEY DEFERRABLE, parent int REFERENCES t INITIALLY DEFERRED)";
+    sessions.run(&format!("{DEFER}\n{tables}")).await;
+    for table in ["child", "keyless", "swappable"] {
+        for change in [
+            "UPDATE @ SET parent = parent",
+            "DELETE FROM @ WHERE id = 2",
+            "UPDATE @ SET id = 3 WHERE id = 1",
+            "UPDATE @ SET id = 3 WHERE id = 1; UPDATE @ SET id = 1 WHERE id = 2",
+            "UPDATE @ SET parent = 1; UPDATE @ SET parent = 9",
+            "SAVEPOINT s; DELETE FROM @; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO s",
+            "INSERT INTO @ VALUES (3, 9); DELETE FROM @ WHERE id = 1",
+        ] {
+            let script = format!(
+                "
+                a: BEGIN; INSERT INTO @ VALUES (1, 9), (2, 2); {change}
+                a: COMMIT => error 23503"
+            );
+            sessions.run(&script.replace('@', table)).await;
+        }
+    }
 }

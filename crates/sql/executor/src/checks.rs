@@ -9,6 +9,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+use crate::locks::LAST_TURN;
 use crate::sort::HashKey;
 use crate::spill::{Tape, TapeWriter};
 use crate::triggers::EventLog;
@@ -260,9 +261,7 @@ impl ExecutionContext {
                     self.transaction.deferred.lock(),
                 );
                 let later = checks.extract_if(.., |check| modes.defers(check, &env.catalog));
-                // The places of different statements have no order.
-                let place = Place::default();
-                deferred.extend(later.map(|check| PendingCheck { place, ..check }));
+                deferred.extend(later.map(|check| self.with_deferred_place(check)));
                 deferred.limit(self, env)?;
             }
             self.check(self.postpone(checks, env)?, env).await?;
@@ -295,6 +294,7 @@ impl ExecutionContext {
             self.check(self.without_retracted(checks, env).await?, env)
                 .await?;
         }
+        self.reach_turn(LAST_TURN);
         if !keeps_all {
             *self.transaction.deferred.lock() = waiting;
         }

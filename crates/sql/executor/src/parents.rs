@@ -1,12 +1,14 @@
 //! Finds the rows that foreign keys refer to.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_types::LockMode;
 
 use super::ExecutionContext;
 use super::foreign_keys::{CheckKind, PendingCheck, resolve};
@@ -90,6 +92,31 @@ impl ExecutionContext {
         let mut is_met = is_met.into_iter();
         checks.retain(|_| is_met.next() != Some(true));
         Ok(values)
+    }
+
+    /// Holds back the locks that deferred checks would take, but leaves the checks for later.
+    pub(crate) async fn want_parents(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
+        let mut wanted = wanted_parents(&self.without_retracted(checks, env).await?, env)?;
+        wanted.sort_unstable_by_key(|parent| parent.checks.first().copied());
+        for batch in wanted.chunks(CHUNK) {
+            let secondary = batch.iter().filter(|parent| parent.index > 0);
+            let entries = Vec::from_iter(secondary.map(|parent| parent.key.clone()));
+            let mut found = match entries.is_empty() {
+                true => Vec::new().into_iter(),
+                false => self.txn.get(entries, false).await?.into_iter(),
+            };
+            for parent in batch {
+                let row = match parent.index {
+                    0 => Some(parent.key.clone()),
+                    index => (found.next().flatten()).map(|entry| row_key_of(parent.table, index, &entry)),
+                };
+                let first = self.next_wanted();
+                self.want_lock(&keys::table_version(parent.table.storage), LockMode::RowShare);
+                row.inspect(|row| self.want_lock(&keys::guard(row), LockMode::RowShare));
+                self.hold_back(first, |_| (parent.place, Step::Check));
+            }
+        }
+        Ok(())
     }
 
     /// Finds out which of these rows exist, one batch after another. The first batch also reads

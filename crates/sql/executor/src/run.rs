@@ -1,7 +1,7 @@
 //! The state of a running statement, divided by lifetime.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -87,6 +87,8 @@ pub struct TransactionScope {
     pub pending_sequences: PendingSequences,
     /// The checks of foreign keys that are deferred to its end.
     pub deferred: Seldom<Checks>,
+    /// How many of its runs have deferred a check or an event.
+    pub(crate) deferring_runs: AtomicI64,
     /// What SET CONSTRAINTS has said about which checks are deferred.
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The foreign keys that some of its writes have bypassed, as in a replica's session.
@@ -151,6 +153,7 @@ impl TransactionScope {
             named_roles: Mutex::default(),
             pending_sequences: PendingSequences::default(),
             deferred: Seldom::default(),
+            deferring_runs: AtomicI64::new(0),
             constraints: Mutex::default(),
             bypassed_keys: Mutex::default(),
             moved_tables: Seldom::default(),

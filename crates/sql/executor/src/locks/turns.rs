@@ -8,9 +8,10 @@
 //! ```
 //!
 //! Here foreign keys run in batches, before all triggers. So their locks are *held back* until the
-//! triggers have come to their turn.
+//! triggers have come to their turn. The same goes for deferred ones, statement by statement.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -19,7 +20,7 @@ use meridian_sql_types::{Datum, Oid};
 use meridian_types::Lock;
 use parking_lot::Mutex;
 
-use crate::Writer;
+use crate::{ExecutionContext, PendingCheck, Writer};
 
 const NUMBER_BITS: u32 = 28;
 const MAX_NUMBER: i64 = (1 << NUMBER_BITS) - 1;
@@ -90,6 +91,8 @@ pub(crate) struct Turns {
     numbered: AtomicI64,
     /// For each table, the last place among its rows that cascades have changed.
     last: Mutex<BTreeMap<Oid, Place>>,
+    /// Its number among the runs of the transaction that have deferred anything.
+    rank: OnceLock<i64>,
 }
 
 impl Turns {
@@ -113,6 +116,17 @@ impl Turns {
         let last = tables.entry(table).or_default();
         *last = cause.child(self.numbers(1)).max(*last);
         *last
+    }
+}
+
+impl ExecutionContext {
+    /// Gives a check or an event its place among the deferred ones. The rank of the run becomes the
+    /// first part of that, and the time of the write is left out.
+    pub(crate) fn with_deferred_place(&self, check: PendingCheck) -> PendingCheck {
+        let next = || self.transaction.deferring_runs.fetch_add(1, Relaxed) + 1;
+        let rank = MAX_NUMBER.min(*self.turns.rank.get_or_init(next));
+        let place = Place((rank << (i64::BITS - 1 - NUMBER_BITS)) | (check.place.0 >> NUMBER_BITS));
+        PendingCheck { place, ..check }
     }
 }
 

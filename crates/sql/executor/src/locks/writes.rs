@@ -371,6 +371,23 @@ impl ExecutionContext {
         }
     }
 
+    /// Whether the transaction lacks one of the locks that are noted from this position on.
+    pub(crate) fn lacks_wanted(&self, first: usize) -> bool {
+        let noted = self.statement.write_locks.lock();
+        let mut later = noted.locks.get(first..).unwrap_or_default().to_vec();
+        self.transaction.held.retain_uncovered(&mut later, Tenure::Firm);
+        !later.is_empty()
+    }
+
+    /// Forgets the locks from this position on that it has not asked for, and those held back.
+    pub(crate) fn forget_wanted(&self, first: usize) {
+        if self.locking.locks_writes {
+            let noted = &mut *self.statement.write_locks.lock();
+            noted.locks.truncate(first.max(noted.asked));
+            drop(noted.held_back.take_from(self.number));
+        }
+    }
+
     /// Whether other sessions can write the table with this storage id.
     pub(super) fn is_shared_table(&self, storage: u32, env: &Env) -> bool {
         let catalog = self.committed.as_ref().unwrap_or(&env.catalog);

@@ -256,7 +256,7 @@ impl ExecutionContext {
                         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, what));
                     }
                     let mut deferred = self.transaction.deferred.lock();
-                    deferred.push(check);
+                    deferred.push(self.with_deferred_place(check));
                     deferred.limit(self, env)?;
                 } else if let Some((call, acting)) = dequeued(&check, env)?
                     && state

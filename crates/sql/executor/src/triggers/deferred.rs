@@ -10,6 +10,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::after::dequeued;
+use crate::locks::Step;
 use crate::{CheckKind, Checks, ConstraintModes, ExecutionContext, PendingCheck, pace};
 
 /// A table and its trigger.
@@ -67,22 +68,30 @@ fn mark(id: TriggerId) -> PendingCheck {
 
 impl ExecutionContext {
     /// Fires the events that these modes no longer defer, or at the commit all, and then those that
-    /// they cause.
+    /// they cause. The checks run afterwards, but their rows are locked in turn with the triggers.
     pub async fn fire_deferred(&self, modes: Option<&ConstraintModes>, env: &Arc<Env>) -> SqlResult<()> {
         let is_due = |id| modes.is_none_or(|modes| !modes.defers(&mark(id), &env.catalog));
+        let (mut unseen, mut needed) = (0, self.next_wanted());
         loop {
             let (due, start, queue) = {
                 let mut deferred = self.transaction.deferred.lock();
                 let due: Vec<_> = deferred.events.waiting().filter(|(id, _)| is_due(*id)).collect();
                 let Some(first) = due.iter().map(|(_, first)| *first).min() else {
-                    return Ok(());
+                    break;
                 };
-                let (start, queue) = deferred.since(first);
+                let (start, queue) = deferred.since(if self.locking.locks_writes { unseen } else { first });
+                unseen = deferred.len();
                 due.iter().for_each(|(id, _)| deferred.push(mark(*id)));
                 (due, start, queue)
             };
             let (mut chunks, mut positions) = (queue.into_chunks(), start..);
             while let Some(checks) = chunks.next().await? {
+                if self.locking.locks_writes {
+                    let references = checks
+                        .iter()
+                        .filter(|it| it.kind == CheckKind::Parent && is_due(it.id));
+                    self.want_parents(references.cloned().collect(), env).await?;
+                }
                 for (check, position) in checks.into_iter().zip(&mut positions) {
                     pace(1).await;
                     if due
@@ -90,10 +99,18 @@ impl ExecutionContext {
                         .any(|(id, first)| *id == check.id && *first <= position)
                         && let Some((call, acting)) = dequeued(&check, env)?
                     {
+                        self.reach_turn((check.place, Step::of_trigger(&call.trigger.name)));
+                        let own = self.next_wanted();
                         self.call_trigger(call, None, &acting).await?;
+                        if self.lacks_wanted(own) {
+                            needed = self.next_wanted();
+                        }
                     }
                 }
             }
         }
+        // A row that no trigger's lock follows is not worth a request, since the commit checks it.
+        self.forget_wanted(needed);
+        Ok(())
     }
 }

@@ -110,3 +110,60 @@ async fn a_reference_that_outlasts_the_changes_of_its_row_is_checked() {
         }
     }
 }
+
+const TALLY: &str = "a: CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql \
+    AS 'BEGIN UPDATE t SET n = n + 1 WHERE id = 4; RETURN NULL; END'";
+
+/// `b` holds the row that `a` needs first, and then takes the one that it needs next.
+#[tokio::test]
+async fn references_and_triggers_lock_in_the_order_of_their_events() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(&format!("{DEFER}\n{TALLY}")).await;
+    let (one, two) = (
+        "INSERT INTO child VALUES (1, 1)",
+        "INSERT INTO child VALUES (2, 2)",
+    );
+    let (both, apart) = ("INSERT INTO child VALUES (1, 1), (2, 2)", format!("{one}; {two}"));
+    for (name, fires, statements, first, next) in [
+        ("g", "true", one, 1, 4),
+        ("\"Early\"", "true", one, 4, 1),
+        ("g", "true", both, 1, 4),
+        ("g", "true", both, 4, 2),
+        ("g", "true", &apart, 4, 2),
+        ("g", "NEW.id = 2", both, 2, 4),
+        ("\"Early\"", "NEW.id = 2", &apart, 1, 4),
+    ] {
+        for end in ["COMMIT", "SET CONSTRAINTS ALL IMMEDIATE; COMMIT"] {
+            let script = format!(
+                "
+                a: CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON child INITIALLY DEFERRED \
+                    FOR EACH ROW WHEN ({fires}) EXECUTE FUNCTION tally()
+                a: BEGIN; {statements}
+                b: BEGIN; SELECT FROM t WHERE id = {first} FOR UPDATE
+                a: {end} => waits
+                b: SELECT FROM t WHERE id = {next} FOR UPDATE; COMMIT
+                a resumes
+                a: DELETE FROM child; DROP TRIGGER {name} ON child"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reference_is_checked_after_the_wait_that_precedes_its_trigger() {
+    let script = format!(
+        "
+        {DEFER}
+        {TALLY}
+        a: CREATE CONSTRAINT TRIGGER g AFTER INSERT ON child INITIALLY DEFERRED \
+            FOR EACH ROW EXECUTE FUNCTION tally()
+        a: BEGIN; INSERT INTO child VALUES (1, 1)
+        b: BEGIN; DELETE FROM t WHERE id = 1
+        a: COMMIT => waits
+        b: UPDATE t SET n = 0 WHERE id = 4; COMMIT
+        a resumes => error 23503
+        a: SELECT n FROM t WHERE id = 4 => 0"
+    );
+    read_committed(&script).await;
+}

@@ -2,12 +2,13 @@
 //!
 //! Actions are queued, and run breadth-first at the end of the statement. So a long chain of
 //! cascades needs no stack. As in PostgreSQL, each is a statement of the referencing table's owner.
+//! There each row has its own. Here one serves many rows, unless triggers would show that.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Action, Event, ForeignKey, Table};
+use meridian_sql_ir::catalog::{Action, Event, ForeignKey, Table, Timing};
 use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::{Datum, Oid, SqlResult};
@@ -24,12 +25,19 @@ use super::triggers::Triggers;
 use super::write::Writer;
 use super::{Acting, ExecutionContext, pause};
 
+/// So many deleted rows of a statement may have actions of their own. Each needs a search.
+const MAX_SINGLE_ROWS: usize = 128;
+
 /// The actions that have yet to run.
 #[derive(Default)]
 pub(crate) struct Actions {
     queue: VecDeque<PendingAction>,
     /// So many of the first ones come from earlier changes than the present ones.
     earlier: usize,
+    /// So many of the first ones take no further deleted rows.
+    closed: usize,
+    /// How many deleted rows have had actions of their own.
+    single_rows: usize,
 }
 
 impl Actions {
@@ -79,6 +87,25 @@ fn kind_of(key: &ForeignKey, is_update: bool) -> Action {
     if is_update { key.on_update } else { key.on_delete }
 }
 
+/// Whether triggers can tell in which order the ON DELETE actions of these foreign keys run.
+fn shows_order(keys: &[(&Table, &ForeignKey)]) -> bool {
+    let acting = || {
+        keys.iter()
+            .filter(|(_, key)| !matches!(key.on_delete, Action::Restrict | Action::NoAction))
+    };
+    acting().any(|(child, key)| {
+        let event = match key.on_delete {
+            Action::Cascade => Event::Delete,
+            _ => Event::Update,
+        };
+        let mut triggers = (child.triggers.iter()).filter(|it| it.is_for_rows && it.events.contains(&event));
+        triggers.any(|trigger| {
+            let mut others = acting().filter(|(_, other)| other.oid != key.oid);
+            others.any(|(table, _)| trigger.timing != Timing::After || table.oid == child.oid)
+        })
+    })
+}
+
 /// What an action does to each row that it finds.
 enum Effect {
     Delete,
@@ -95,10 +122,24 @@ impl Writer<'_> {
     /// Queues what happens to the rows that refer to deleted ones.
     pub(crate) fn children_of_deleted(&mut self, rows: &[Row], places: &Places) -> SqlResult<()> {
         let catalog = self.env.catalog.clone();
-        for (child, key) in catalog.references_to(self.table.oid) {
-            let positions = positions(&self.table, &key.to_columns);
-            let old = rows.iter().map(|row| (values(row, &positions), Row::new()));
-            self.queue(child, key, false, old, places)?;
+        let mut keys = Vec::from_iter(catalog.references_to(self.table.oid));
+        let (is_ordered, mut first) = (shows_order(&keys), 0);
+        if is_ordered {
+            keys.sort_by_key(|(_, key)| key.oid);
+        }
+        while first < rows.len() {
+            let is_single = is_ordered && self.actions.single_rows < MAX_SINGLE_ROWS;
+            let end = if is_single { first + 1 } else { rows.len() };
+            for (child, key) in &keys {
+                let positions = positions(&self.table, &key.to_columns);
+                let old = (first..end).map(|at| (places.at(at), values(&rows[at], &positions), Row::new()));
+                self.queue(child, key, false, old)?;
+            }
+            if is_single {
+                self.actions.closed = self.actions.queue.len();
+                self.actions.single_rows += 1;
+            }
+            first = end;
         }
         Ok(())
     }
@@ -110,33 +151,32 @@ impl Writer<'_> {
             let positions = positions(&self.table, &key.to_columns);
             let changed = changes
                 .iter()
-                .map(|(old, new)| (values(old, &positions), values(new, &positions)));
-            self.queue(child, key, true, changed, places)?;
+                .enumerate()
+                .map(|(at, (old, new))| (places.at(at), values(old, &positions), values(new, &positions)));
+            self.queue(child, key, true, changed)?;
         }
         Ok(())
     }
 
-    /// `rows`: the old and the new referenced values of each written row.
+    /// `rows`: the place of each written row, and its old and new referenced values.
     fn queue(
         &mut self,
         child: &Table,
         key: &ForeignKey,
         is_update: bool,
-        rows: impl Iterator<Item = (Row, Row)>,
-        places: &Places,
+        rows: impl Iterator<Item = (Place, Row, Row)>,
     ) -> SqlResult<()> {
         let mut changed = rows
-            .enumerate()
-            .filter(|(_, (old, new))| is_referable(old) && !(is_update && is_identical(old, new)))
+            .filter(|(_, old, new)| is_referable(old) && !(is_update && is_identical(old, new)))
             .peekable();
         if changed.peek().is_none() || !self.enforces(key) {
             return Ok(());
         }
-        for (position, (mut values, new)) in changed {
+        for (place, mut values, new) in changed {
             unpad(&self.table, key, &mut values);
             let (kind, id) = (kind_of(key, is_update), (child.oid, key.oid));
             if !matches!(kind, Action::Restrict | Action::NoAction) {
-                let place = [places.at(position).to_datum()];
+                let place = [place.to_datum()];
                 self.add_action(
                     id,
                     is_update,
@@ -158,8 +198,13 @@ impl Writer<'_> {
 
     /// Adds values to a waiting action if that has the same effect, so that actions are few.
     fn add_action(&mut self, key: (Oid, Oid), is_update: bool, values: Row) -> SqlResult<()> {
-        let Actions { queue, earlier } = &mut self.actions;
-        let mut open = queue.iter_mut().skip(if is_update { *earlier } else { 0 });
+        let Actions {
+            queue,
+            earlier,
+            closed,
+            ..
+        } = &mut self.actions;
+        let mut open = queue.iter_mut().skip(if is_update { *earlier } else { *closed });
         if let Some(action) = open.find(|action| (action.key, action.is_update) == (key, is_update)) {
             return action.values.push(values, self.run, &self.env);
         }
@@ -182,6 +227,7 @@ impl Writer<'_> {
         let mut bound = Vec::new();
         while let Some(action) = self.actions.queue.pop_front() {
             self.actions.earlier = self.actions.queue.len();
+            self.actions.closed = self.actions.closed.saturating_sub(1);
             self.run_action(action, &mut bound).await?;
             pause().await;
         }

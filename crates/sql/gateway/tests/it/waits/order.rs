@@ -160,6 +160,50 @@ async fn the_cascades_of_one_row_precede_those_of_the_next() {
     read_committed(&script).await;
 }
 
+#[tokio::test]
+async fn cascades_with_triggers_before_them_run_row_by_row() {
+    let script = format!(
+        "{TABLES}
+        a: CREATE TABLE note (item int PRIMARY KEY REFERENCES item ON DELETE CASCADE)
+        a: CREATE TRIGGER g BEFORE DELETE ON note FOR EACH ROW EXECUTE FUNCTION adds()
+        a: INSERT INTO item VALUES (1), (2); INSERT INTO part VALUES (1, 1), (2, 2); \
+            INSERT INTO note VALUES (1), (2)
+        b: BEGIN; {TALLY}
+        a: BEGIN; DELETE FROM item => waits
+        b: SELECT FROM part WHERE id = 2 FOR UPDATE; COMMIT
+        a resumes
+        a: COMMIT; SELECT n, (SELECT count(*) FROM part) FROM summary => 3|0
+        a: INSERT INTO item SELECT generate_series(1, 300); INSERT INTO note SELECT id FROM item; \
+            INSERT INTO part SELECT id, id FROM item
+        a: DELETE FROM item
+        a: SELECT n, (SELECT count(*) FROM part) FROM summary => 303|0"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_row_that_an_earlier_cascade_has_deleted_is_not_set_to_null() {
+    let mut sessions = Sessions::read_committed().await;
+    let tables = format!(
+        "{TABLES}
+        a: CREATE TABLE link (source int REFERENCES item ON DELETE SET NULL, \
+            target int REFERENCES item ON DELETE CASCADE)
+        a: CREATE TRIGGER g AFTER UPDATE ON link FOR EACH ROW EXECUTE FUNCTION adds()"
+    );
+    sessions.run(&tables).await;
+    for (link, updates) in [("2, 1", 0), ("1, 2", 1), ("1, 1", 1)] {
+        for (begin, end) in [("BEGIN;", "COMMIT;"), ("", "")] {
+            let script = format!(
+                "
+                a: INSERT INTO item VALUES (1), (2); INSERT INTO link VALUES ({link}); UPDATE summary SET n = 0
+                a: {begin} DELETE FROM item
+                a: {end} SELECT n, (SELECT count(*) FROM link) FROM summary => {updates}|0"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
 /// The first foreign key refers to the second row that is deleted.
 #[tokio::test]
 async fn triggers_see_the_versions_of_a_row_in_their_order_when_two_cascades_change_it() {

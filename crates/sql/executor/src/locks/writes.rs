@@ -46,6 +46,8 @@ pub(super) const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
 /// A transaction with so many other locks takes no more removal keys.
 const MAX_REMOVALS: usize = MAX_TXN_KEYS;
+/// An autocommit statement knows so many of the keys that it has added.
+const MAX_ADDED: usize = 64;
 /// Further ranges are watched together with their whole tables.
 pub(super) const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
@@ -77,6 +79,8 @@ pub(crate) struct WriteLocks {
     handlers: usize,
     /// The rows that ON CONFLICT has inserted, if they have several unique keys.
     pub(super) speculative: Vec<SpeculativeRow>,
+    /// The first keys that an autocommit statement has added, each after so many changed rows.
+    added: Vec<(usize, Bytes)>,
     /// The causes of the last violation.
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
@@ -252,12 +256,28 @@ impl ExecutionContext {
         }
     }
 
+    /// Notes a new unique key of an autocommit statement for [`Self::lock_earlier_writes`]. A
+    /// handled one might be undone, or be locked during the wait for an arbiter.
+    pub(crate) fn note_added_key(&self, key: &Bytes) {
+        if self.locking.is_read_committed && !self.locking.locks_writes {
+            let rows = self.statement.changed_rows.lock().len();
+            let noted = &mut *self.statement.write_locks.lock();
+            if noted.handlers == 0 && noted.added.len() < MAX_ADDED {
+                noted.added.push((rows, key.clone()));
+            }
+        }
+    }
+
     /// Takes the locks for the writes so far, which would otherwise follow those of a later write.
-    /// An autocommit statement knows only the first rows that it has changed.
+    /// An autocommit statement knows only the first rows that it has changed, and keys that it has
+    /// added.
     pub async fn lock_earlier_writes(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let (mut locks, mut watched) = (Vec::new(), Vec::new());
         if !self.locking.locks_writes {
             locks.extend_from_slice(&self.statement.changed_rows.lock());
+            for (rows, key) in self.statement.write_locks.lock().added.iter().rev() {
+                locks.insert(locks.len().min(*rows), lock_on(key.clone(), LockMode::ForUpdate));
+            }
             retain_shared(&mut locks, is_shared);
             self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
         }

@@ -243,6 +243,27 @@ async fn a_session_lock_follows_the_earlier_writes_of_its_routine() {
     }
 }
 
+#[tokio::test]
+async fn a_session_lock_follows_the_keys_that_its_routine_has_added() {
+    let mut sessions = Sessions::read_committed().await;
+    for (theirs, own) in [
+        ("(5, 0, 5)", "INSERT INTO t VALUES (5, 0, 6)"),
+        ("(7, 0, 7)", "INSERT INTO t VALUES (8, 0, 7)"),
+        ("(9, 0, 9)", "UPDATE t SET u = 9 WHERE id = 1"),
+    ] {
+        let script = format!(
+            "
+            b: BEGIN; INSERT INTO t VALUES {theirs}
+            a: DO 'BEGIN {own}; PERFORM pg_advisory_lock(1); END' => waits
+            b: SELECT pg_advisory_xact_lock(1)
+            b: ROLLBACK
+            a resumes
+            a: SELECT pg_advisory_unlock(1) => t"
+        );
+        sessions.run(&script).await;
+    }
+}
+
 /// `c` releases the row with the lower key while the commit waits for the one that it needs first.
 #[tokio::test]
 async fn a_commit_waits_for_deferred_references_in_their_order() {

@@ -23,6 +23,15 @@ use super::transaction::{Concurrency, Redo, TransactionState, no_transaction};
 
 /// After so many refusals, a row under FOR KEY SHARE is too busy, and its updates are held up.
 const MAX_UNQUEUED: usize = 20;
+/// The errors of a schema change that has lost the race for a name.
+const NAME_IS_TAKEN: [&str; 6] = [
+    state::DUPLICATE_COLUMN,
+    state::DUPLICATE_DATABASE,
+    state::DUPLICATE_FUNCTION,
+    state::DUPLICATE_OBJECT,
+    state::DUPLICATE_SCHEMA,
+    state::DUPLICATE_TABLE,
+];
 
 impl EngineSession {
     /// Returns the step that has made the transaction ready for another commit.
@@ -226,6 +235,7 @@ fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_
         _ if refused.refusal() == Some(&Refusal::LostLock) => refused,
         // Running it again would give the client this error.
         NoReplay::Failed(error) if error.code.starts_with("23") && (!is_block || is_read_committed) => *error,
+        NoReplay::Failed(error) if NAME_IS_TAKEN.contains(&error.code) && !is_block => *error,
         NoReplay::Failed(error) if error.code == state::DEADLOCK_DETECTED && is_read_committed => *error,
         reason => refused.hint(reason.hint()),
     }

@@ -293,3 +293,21 @@ async fn maintenance_can_skip_locked_tables() {
         b: SELECT vacuum_count, analyze_count FROM pg_stat_user_tables ORDER BY relname => 1|1 0|0";
     by_default(script).await;
 }
+
+/// The lock on `t` holds up the commit of `a` until `b` has taken the name.
+#[tokio::test]
+async fn only_a_block_gets_a_conflict_for_a_name_that_is_taken() {
+    let create = "CREATE TABLE x (id int REFERENCES t)";
+    let mut sessions = Sessions::by_default().await;
+    for (statements, code) in [(create, "42P07"), (&format!("BEGIN; {create}; COMMIT"), "40001")] {
+        let script = format!(
+            "
+            b: BEGIN; LOCK t IN EXCLUSIVE MODE
+            a: {statements} => waits
+            b: CREATE VIEW x AS SELECT 1; COMMIT
+            a resumes => error {code}
+            b: DROP VIEW x"
+        );
+        sessions.run(&script).await;
+    }
+}

@@ -44,6 +44,8 @@ const CONFLICTS_BEFORE_TABLE_LOCK: usize = 3;
 const MAX_EXCUSED: usize = 20;
 /// How often the checks of a commit are repeated before it locks what they read.
 const RECHECKS: usize = 20;
+/// After so many deadlocks of a statement, the cycle is taken to pass through a lock of its session.
+const MAX_DEADLOCKS: usize = 3;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
 const RETRY_WAIT_MS: u64 = 10_000;
 /// Without locks, the exponential backoff with jitter grows up to 2 to this power.
@@ -57,6 +59,8 @@ pub(super) struct Contender {
     losses: usize,
     /// How many of them were on a table's version, or in an index that is being built.
     excused: usize,
+    /// How many of its waits have ended in a deadlock.
+    deadlocks: usize,
     /// Its autocommit statement runs as a bulk load.
     pub(super) is_load: bool,
     /// Its autocommit statement has left the queue, and must lock its writes in its next run.
@@ -168,6 +172,13 @@ impl Contender {
                 Ok(written_at)
             }
         }
+    }
+
+    /// Counts a deadlock. Returns whether releasing the transaction's locks may end it, although the
+    /// advisory locks of the session stay.
+    pub(super) fn may_escape_deadlock(&mut self, open: &TransactionState) -> bool {
+        self.deadlocks += 1;
+        self.deadlocks < MAX_DEADLOCKS || open.locks.all().is_empty()
     }
 
     async fn back_off(&self, engine: &Engine) {

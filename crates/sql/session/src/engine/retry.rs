@@ -127,7 +127,11 @@ impl EngineSession {
                         .await
                     {
                         // The client knows of none of its locks, so they can be released.
-                        Err(error) if error.code == state::DEADLOCK_DETECTED && rerun == Rerun::Restart => {
+                        Err(error)
+                            if error.code == state::DEADLOCK_DETECTED
+                                && rerun == Rerun::Restart
+                                && contender.may_escape_deadlock(open) =>
+                        {
                             open.release_locks().await;
                             0
                         }

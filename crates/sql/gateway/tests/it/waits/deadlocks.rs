@@ -161,3 +161,15 @@ async fn a_schema_change_locks_tables_in_the_order_of_its_text() {
     });
     run(&scripts.concat()).await;
 }
+
+#[tokio::test]
+async fn an_autocommit_statement_cannot_give_up_the_lock_of_its_session() {
+    let script = "
+        b: SELECT pg_advisory_lock(1)
+        a: BEGIN; UPDATE t SET n = 0 WHERE id = 1
+        a: SELECT pg_advisory_xact_lock(1) => waits
+        b: UPDATE t SET n = 1 WHERE id = 1 => error 40P01
+        b: SELECT pg_advisory_unlock(1) => t
+        a resumes";
+    run(script).await;
+}

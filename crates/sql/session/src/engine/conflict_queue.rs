@@ -44,7 +44,7 @@ const CONFLICTS_BEFORE_TABLE_LOCK: usize = 3;
 const MAX_EXCUSED: usize = 20;
 /// How often the checks of a commit are repeated before it locks what they read.
 const RECHECKS: usize = 20;
-/// After so many deadlocks of a statement, the cycle is taken to pass through a lock of its session.
+/// After so many deadlocks of a statement, the cycle is taken to include a lock of its session.
 const MAX_DEADLOCKS: usize = 3;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
 const RETRY_WAIT_MS: u64 = 10_000;
@@ -174,8 +174,8 @@ impl Contender {
         }
     }
 
-    /// Counts a deadlock. Returns whether releasing the transaction's locks may end it, although the
-    /// advisory locks of the session stay.
+    /// Counts a deadlock. Returns whether releasing the transaction's locks may end it, although
+    /// the advisory locks of the session stay.
     pub(super) fn may_escape_deadlock(&mut self, open: &TransactionState) -> bool {
         self.deadlocks += 1;
         self.deadlocks < MAX_DEADLOCKS || open.locks.all().is_empty()

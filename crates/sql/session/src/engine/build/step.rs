@@ -238,7 +238,7 @@ impl Engine {
                     Some(complete(open, table, &mut job).await?)
                 } else if is_bulk && !is_own {
                     // A builder's first step only claims the job. Its entries would lie all over
-                    // the index, and storage would have to compact the pass's sorted files with them.
+                    // the index, and storage would have to compact them with the pass's files.
                     None
                 } else if (is_bulk && self.continue_pass(passes, table, &mut job, rows).boxed().await?)
                     || passes.skip(txn, table, &mut job).await?

@@ -27,17 +27,32 @@ pub(crate) fn space(directory: PathBuf, quota_bytes: Option<u64>) -> io::Result<
     let default = (disk.f_bavail.saturating_mul(disk.f_frsize) / 4)
         .clamp(MIN_DEFAULT_QUOTA_BYTES, MAX_DEFAULT_QUOTA_BYTES);
     Ok(TempSpace::new(
-        Directory(directory),
+        Directory::new(directory),
         quota_bytes.unwrap_or(default),
     ))
 }
 
-struct Directory(PathBuf);
+struct Directory {
+    path: PathBuf,
+    closing: Closing,
+}
+
+/// Held while a file is closed. A merge drops many files at once, and a thread for each would stay
+/// in the pool for as long as statements use it. The allocator keeps memory for every such thread.
+type Closing = Arc<tokio::sync::Mutex<()>>;
+
+impl Directory {
+    fn new(path: PathBuf) -> Self {
+        let closing = Closing::default();
+        Self { path, closing }
+    }
+}
 
 impl TempFiles for Directory {
     fn create(&self) -> Arc<dyn TempFile> {
         Arc::new(Unnamed(Arc::new(Opening {
-            directory: self.0.clone(),
+            directory: self.path.clone(),
+            closing: self.closing.clone(),
             file: Mutex::new(None),
         })))
     }
@@ -48,6 +63,7 @@ struct Unnamed(Arc<Opening>);
 /// A file that is opened lazily.
 struct Opening {
     directory: PathBuf,
+    closing: Closing,
     file: Mutex<Option<CheckedFile>>,
 }
 
@@ -123,7 +139,11 @@ impl Drop for Opening {
         // Closing a large file takes long, because its blocks are freed.
         let file = self.file.get_mut().take();
         if let (Some(file), Ok(runtime)) = (file, Handle::try_current()) {
-            runtime.spawn_blocking(move || drop(file));
+            let closing = self.closing.clone();
+            runtime.spawn(async move {
+                let turn = closing.lock_owned().await;
+                spawn_blocking(move || drop((file, turn)));
+            });
         }
     }
 }
@@ -185,7 +205,7 @@ mod tests {
         run(&cluster, Options::default(), fill).await;
         let read = Arc::new(AtomicU64::new(0));
         let space = TempSpace::new(
-            Counted(Directory(directory.path().into()), read.clone()),
+            Counted(Directory::new(directory.path().into()), read.clone()),
             64 << 20,
         );
         let options = Options {
@@ -211,12 +231,33 @@ mod tests {
     #[tokio::test]
     async fn blocks_come_back_from_a_file_without_a_name() {
         let directory = tempfile::tempdir().unwrap();
-        let file = Directory(directory.path().into()).create();
+        let file = Directory::new(directory.path().into()).create();
         file.write(100, "later".into()).await.unwrap();
         file.write(0, "first".into()).await.unwrap();
         assert_eq!(file.read(100, 5).await.unwrap(), "later");
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);
         assert!(space(directory.path().join("missing"), None).is_err());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn dropped_files_are_closed_in_turn() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = Directory::new(temporary.path().canonicalize().unwrap());
+        let open_files = || {
+            let descriptors = std::fs::read_dir("/proc/self/fd").unwrap();
+            let paths = descriptors.filter_map(|entry| entry.ok()?.path().read_link().ok());
+            paths.filter(|path| path.starts_with(&directory.path)).count()
+        };
+        let turn = directory.closing.lock().await;
+        for _ in 0..3 {
+            directory.create().write(0, "block".into()).await.unwrap();
+        }
+        tokio::task::yield_now().await;
+        assert_eq!(open_files(), 3);
+        drop(turn);
+        let _last = directory.closing.lock().await;
+        assert_eq!(open_files(), 0);
     }
 
     #[test]

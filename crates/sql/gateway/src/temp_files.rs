@@ -121,11 +121,20 @@ impl Unnamed {
 impl TempFile for Unnamed {
     fn write(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         let opening = self.0.clone();
-        self.blocking(move |file| {
+        let work = move |file: &mut CheckedFile| {
             if let Some(space) = Space::of(&opening.directory) {
                 space.check_spare(bytes.len() as u64)?;
             }
             file.write(offset, &bytes)
+        };
+        Box::pin(async move {
+            if offset == 0 {
+                // A new file waits for those that are being closed, which no quota counts. It
+                // does so in a task, because a suspended cursor would keep its turn.
+                let closing = self.0.closing.clone();
+                tokio::spawn(async move { drop(closing.lock().await) }).await?;
+            }
+            self.blocking(work).await
         })
     }
 
@@ -152,6 +161,7 @@ impl Drop for Opening {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+    use futures::FutureExt;
     use meridian_client::Builder;
     use meridian_client::fake::FakeCluster;
     use meridian_sql::engine::{Engine, Options};
@@ -241,7 +251,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn dropped_files_are_closed_in_turn() {
+    async fn dropped_files_are_closed_before_a_new_one_is_opened() {
         let temporary = tempfile::tempdir().unwrap();
         let directory = Directory::new(temporary.path().canonicalize().unwrap());
         let open_files = || {
@@ -249,15 +259,20 @@ mod tests {
             let paths = descriptors.filter_map(|entry| entry.ok()?.path().read_link().ok());
             paths.filter(|path| path.starts_with(&directory.path)).count()
         };
-        let turn = directory.closing.lock().await;
-        for _ in 0..3 {
-            directory.create().write(0, "block".into()).await.unwrap();
+        let files = [(); 3].map(|()| directory.create());
+        for file in &files {
+            file.write(0, "block".into()).await.unwrap();
         }
+        let turn = directory.closing.lock().await;
+        drop(files);
         tokio::task::yield_now().await;
+        let (suspended, next) = (directory.create(), directory.create());
+        let mut unfinished = suspended.write(0, "block".into());
+        assert!((&mut unfinished).now_or_never().is_none());
         assert_eq!(open_files(), 3);
         drop(turn);
-        let _last = directory.closing.lock().await;
-        assert_eq!(open_files(), 0);
+        next.write(0, "block".into()).await.unwrap();
+        assert_eq!(open_files(), 1);
     }
 
     #[test]

@@ -2,7 +2,7 @@ apiVersion: v2
 name: meridian
 description: A distributed transactional store with a key-value and a PostgreSQL interface
 type: application
-version: 0.1.35
-appVersion: 0.1.35
+version: 0.1.36
+appVersion: 0.1.36
 # For gRPC probes.
 kubeVersion: ">=1.27.0-0"

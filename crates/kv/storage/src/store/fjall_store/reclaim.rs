@@ -155,8 +155,14 @@ impl FjallTree {
         let tree = &self.versions.tree;
         let unflushed = tree.active_memtable().size();
         let size = tree.disk_space() + unflushed;
+        // Garbage is counted before compression. On a nearly full disk it may be what compresses
+        // least, so there it is compared with the files as they are.
+        let total = match conditions.is_urgent {
+            true => size,
+            false => self.uncompressed_bytes() + unflushed,
+        };
         // Neither a restore nor an older program counts what it removes.
-        let mean_bytes = size / (tree.approximate_len() as u64).max(1);
+        let mean_bytes = total / (tree.approximate_len() as u64).max(1);
         let garbage = garbage_bytes.max(tree.tombstone_count() * mean_bytes);
         // Writes that would stall behind a full compaction, or that exceed the garbage within a
         // minute, cause enough compactions themselves.
@@ -164,7 +170,7 @@ impl FjallTree {
         let is_quiet = rate * (size / COMPACTED_BYTES_PER_S) < self.table_bytes() * WAITING_RUNS as u64 / 2
             && (conditions.is_urgent || rate * 60 < garbage);
         let compacts = is_quiet
-            && is_worth_rewriting(garbage, size, conditions.is_urgent)
+            && is_worth_rewriting(garbage, total, conditions.is_urgent)
             && self.fits(size, garbage, conditions)?;
         let has_long_log = allocated_bytes(&self.log()?) >= MIN_LOG_BYTES;
         if has_long_log && (compacts || (conditions.is_urgent && unflushed < conditions.spare_bytes)) {
@@ -177,6 +183,16 @@ impl FjallTree {
             self.delete_compacted()?;
         }
         Ok(compacts)
+    }
+
+    /// About the bytes of the records in all files. Too few if long values compress well, because
+    /// their blocks are larger.
+    fn uncompressed_bytes(&self) -> u64 {
+        let files = self.versions.tree.current_version();
+        let files = files.iter_tables().map(|file| &file.metadata);
+        files
+            .map(|file| file.file_size.max(file.data_block_count * BLOCK_BYTES as u64))
+            .sum()
     }
 
     /// Whether the disk has room for what a full compaction keeps.

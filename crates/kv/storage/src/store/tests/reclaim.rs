@@ -93,3 +93,32 @@ fn a_compaction_needs_room_only_for_the_compressed_size_of_what_it_keeps() {
     assert!(store.disk_bytes() < MIB / 2, "{}", store.disk_bytes());
     assert_eq!(all_versions(&store, 1_000).len(), 20);
 }
+
+#[test]
+fn a_store_that_compresses_well_is_rewritten_only_for_a_tenth_of_its_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
+    let key = |number: u32| Key::from(format!("{number:05}").as_str());
+    let value = Bytes::from(" ".repeat(500));
+    let rows = (0..20_000).map(|number| VersionWrite {
+        key: key(number),
+        timestamp: Timestamp(10),
+        value: Some(value.clone()),
+    });
+    store.load(&Vec::from_iter(rows)).unwrap();
+    let compacts_without = |rows| {
+        let keys = KeyRange::new(key(0), key(rows));
+        assert_eq!(store.purge(&keys, Timestamp(11), 10_000).unwrap().1, None);
+        store.flush().unwrap();
+        let conditions = Reclaim {
+            spare_bytes: u64::MAX,
+            is_urgent: false,
+            stop: CancellationToken::new(),
+        };
+        store.reclaim(&conditions).unwrap()
+    };
+    // The first look also ends the time in which the load counts as heavy writes.
+    assert!(!compacts_without(1));
+    assert!(!compacts_without(1_000));
+    assert!(compacts_without(3_000));
+}

@@ -8,6 +8,7 @@ mod shared;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::iter::successors;
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
@@ -29,6 +30,8 @@ const CHAINING: [&str; 7] = ["+", "-", "*", "/", "||", "&", "|"];
 const MAX_WEIGHT: usize = 4_100;
 /// The weight of a call or a conditional expression, for which the binder may make several nodes.
 const CALL_WEIGHT: usize = 4;
+/// Up to so many levels of `a OR (b OR …)` stay nested, so that GROUP BY can name one of them.
+const MAX_NESTED_CONDITIONS: usize = 100;
 /// The operands of AND or OR that nodes before cluster version 15 parse.
 const MAX_PORTABLE_OPERANDS: usize = 10_000;
 
@@ -218,8 +221,17 @@ impl Binder<'_> {
             let what = format!("a definition with over {MAX_PORTABLE_OPERANDS} operands of {construct}");
             return Err(Feature::WiderLimits.refusal(&what));
         }
-        operands
-            .iter()
+        let levels = successors(Some(operands), |level| match (&level.last()?.kind, construct) {
+            (ExprKind::And(inner), "AND") | (ExprKind::Or(inner), "OR") => Some(inner.as_slice()),
+            _ => None,
+        });
+        // A long chain becomes one list, except in a definition, which is printed as it is nested.
+        let depth = levels.clone().count();
+        let is_flat = depth > MAX_NESTED_CONDITIONS && self.definitions.mentions.is_none();
+        let depth = if is_flat { depth } else { 1 };
+        levels
+            .zip(1..=depth)
+            .flat_map(|(level, number)| &level[..level.len() - usize::from(number < depth)])
             .map(|operand| self.condition_of(operand, construct))
             .collect()
     }

@@ -370,6 +370,21 @@ impl<'a> Parser<'a> {
         node
     }
 
+    /// Parses parentheses that add no node, so the `levels` that their content counts as are given
+    /// back.
+    fn on_same_level<T>(&mut self, levels: usize, rule: Rule<'a, T>) -> SqlResult<T> {
+        if self.parentheses >= limits::MAX_PARENTHESES {
+            return Err(limits::too_deep());
+        }
+        let depth = self.depth;
+        self.depth = depth.saturating_sub(levels * limits::LEVEL_WEIGHT);
+        self.parentheses += 1;
+        let node = rule(self);
+        self.parentheses -= 1;
+        self.depth = depth;
+        node
+    }
+
     /// Notes that the current node becomes the left child of a new one, which makes the tree higher
     /// without any recursion in the parser.
     fn deepen(&mut self, levels: usize) -> SqlResult<()> {

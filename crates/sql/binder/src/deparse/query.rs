@@ -29,15 +29,6 @@ impl Outputs<'_> {
     };
 }
 
-/// Whether a query has clauses that would otherwise belong to the set operation around it.
-fn has_clauses(query: &ast::Query) -> bool {
-    query.with.is_some()
-        || !query.order_by.is_empty()
-        || query.limit.is_some()
-        || query.offset.is_some()
-        || !query.locking.is_empty()
-}
-
 /// An output column that only its position can refer to.
 fn positional(name: String) -> Output {
     Output {
@@ -300,7 +291,7 @@ impl Deparser<'_> {
         let (line, inner_line) = (self.clause_line(0), self.line(self.indent));
         let (mut text, mut outputs, mut separator) = (String::new(), Vec::new(), "");
         for (index, operand) in operands.iter().enumerate() {
-            let is_nested = matches!(operand.body, QueryBody::SetOperation { .. }) && !has_clauses(operand);
+            let is_nested = matches!(operand.body, QueryBody::SetOperation { .. }) && !operand.has_clauses();
             if index > 0 {
                 text += &format!(
                     "{separator}{word}{}{}",
@@ -320,7 +311,7 @@ impl Deparser<'_> {
                 },
             );
             self.indent += outdent;
-            text += &match (is_nested, has_clauses(operand)) {
+            text += &match (is_nested, operand.has_clauses()) {
                 (true, _) => format!("({inner_line}{body}{line})"),
                 (false, true) => format!("({body})"),
                 (false, false) => body,

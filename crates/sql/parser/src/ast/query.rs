@@ -24,6 +24,15 @@ pub struct Query {
 }
 
 impl Query {
+    /// Whether it has clauses that, without parentheses, would belong to a set operation around it.
+    pub fn has_clauses(&self) -> bool {
+        self.with.is_some()
+            || !self.order_by.is_empty()
+            || self.limit.is_some()
+            || self.offset.is_some()
+            || !self.locking.is_empty()
+    }
+
     /// A query without further clauses.
     pub fn new(body: QueryBody) -> Self {
         Self {

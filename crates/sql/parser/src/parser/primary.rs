@@ -5,7 +5,6 @@ use meridian_sql_types::SqlResult;
 use super::Parser;
 use crate::ast::*;
 use crate::lexer::Kind;
-use crate::limits;
 
 pub(super) fn literal(value: Literal, location: Location) -> Expr {
     Expr {
@@ -70,16 +69,7 @@ impl Parser<'_> {
 
     /// `(a)`, which is on the level of its parentheses, or the fields of `(a, b)`.
     fn in_parentheses(&mut self) -> SqlResult<Vec<Expr>> {
-        if self.parentheses >= limits::MAX_PARENTHESES {
-            return Err(limits::too_deep());
-        }
-        let depth = self.depth;
-        self.depth = depth.saturating_sub(limits::LEVEL_WEIGHT);
-        self.parentheses += 1;
-        let fields = self.tuple(Self::expr);
-        self.parentheses -= 1;
-        self.depth = depth;
-        let fields = fields?;
+        let fields = self.on_same_level(1, |parser| parser.tuple(Self::expr))?;
         self.deepen(usize::from(fields.len() > 1))?;
         Ok(fields)
     }

@@ -55,7 +55,12 @@ impl Parser<'_> {
 
     /// A chain of set operations. `INTERSECT` binds more tightly than the others.
     fn set_operations(&mut self, only_intersect: bool) -> SqlResult<Query> {
-        let mut left = self.simple_query()?;
+        // Programs write `((a UNION b) UNION c) UNION d`, which is one chain.
+        let mut may_continue = !only_intersect && self.at("(") && !self.is_legacy();
+        let mut left = match may_continue {
+            true => self.on_same_level(limits::QUERY_LEVELS, Self::simple_query)?,
+            false => self.simple_query()?,
+        };
         loop {
             let operator = match self.peek(0) {
                 "intersect" => SetOperation::Intersect,
@@ -64,8 +69,19 @@ impl Parser<'_> {
                 _ => return Ok(left),
             };
             let (symbol, all, location) = (self.peek(0), self.peek(1) == "all", left.location);
-            self.deepen(1)?;
-            let mut operands = vec![left];
+            let has_clauses = left.has_clauses();
+            let mut operands = match left.body {
+                QueryBody::SetOperation {
+                    operator: inner,
+                    all: inner_all,
+                    operands,
+                } if may_continue && (inner, inner_all) == (operator, all) && !has_clauses => operands,
+                body => {
+                    self.deepen(1 + usize::from(may_continue) * limits::QUERY_LEVELS)?;
+                    vec![Query { body, ..left }]
+                }
+            };
+            may_continue = false;
             while (self.peek(1) == "all") == all && self.eat(symbol) {
                 self.eat_any(&["all", "distinct"]);
                 operands.push(self.nested(1, |parser| match operator {

@@ -76,6 +76,9 @@ fn every_tree_that_is_accepted_fits_the_stack() {
         ("select from ", "t join ", "t", " on a"),
         ("select group by ", "grouping sets (", "a", ")"),
         ("", "select from (", "table t", ") t"),
+        ("", "(", "table t", " union table t limit 1)"),
+        ("", "((", "table t", " union table t) except table t)"),
+        ("", "table t union (", "table t", ")"),
         ("", "with t as (", "table t", ") delete from t"),
     ] {
         let text = |depth| format!("{start}{}{middle}{}", open.repeat(depth), close.repeat(depth));

@@ -25,6 +25,8 @@ pub const MAX_DEPTH: usize = 1000;
 /// The limit on the bytes that all numbers of a value may need beyond the usual, if they are
 /// written with exponents. 1e131071 is a short text and a long number.
 const MAX_EXPANDED_BYTES: u64 = 1 << 20;
+/// The digits of the greatest `float8` take so many bytes.
+const USUAL_NUMBER_BYTES: u64 = 128;
 
 /// Reads a value of json: checks the syntax and keeps the text.
 pub fn parse_json(text: &str) -> SqlResult<Datum> {
@@ -77,10 +79,11 @@ pub fn parse(text: &str) -> SqlResult<Json> {
                 let number = number::parse(text)?;
                 if text.contains(['e', 'E']) {
                     let bits = number.as_bigint_and_scale().0.bits();
-                    expanded_bytes += (bits / 8).saturating_sub(64);
+                    expanded_bytes += (bits / 8).saturating_sub(USUAL_NUMBER_BYTES);
                 }
                 if expanded_bytes > MAX_EXPANDED_BYTES {
-                    return Err(SqlError::over_limit("numbers in jsonb have too many digits"));
+                    return Err(SqlError::over_limit("numbers in jsonb have too many digits")
+                        .hint("Write numbers beyond 1e308 as strings."));
                 }
                 Json::Number(number)
             }

@@ -78,5 +78,5 @@ fn bounds_the_digits_of_numbers() {
     }
     let many = format!("[{}1]", "1e131071,".repeat(1000));
     assert_eq!(parse(&many).unwrap_err().code, state::PROGRAM_LIMIT_EXCEEDED);
-    assert!(parse(&format!("[{}1]", "1.5e300,".repeat(1000))).is_ok());
+    assert!(parse(&format!("[{}1]", "1.7976931348623157e308,".repeat(20_000))).is_ok());
 }

@@ -67,7 +67,9 @@ impl Binder<'_> {
     pub(crate) fn source(&mut self, item: &ast::FromItem) -> SqlResult<Source> {
         if self.level.ranges.len() >= MAX_RANGES {
             let what = format!("FROM can have at most {MAX_RANGES} items");
-            return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what));
+            return Err(
+                SqlError::new(state::STATEMENT_TOO_COMPLEX, what).hint("Join some of them in a subquery.")
+            );
         }
         let (leaf, alias) = match item {
             ast::FromItem::Join(join) => {

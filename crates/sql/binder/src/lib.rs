@@ -255,7 +255,8 @@ impl<'a> Binder<'a> {
 #[cold]
 fn too_deep() -> SqlError {
     SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply").hint(format!(
-        "At most {MAX_DEPTH} levels are possible, besides 1,000 of calls and CASE or 4,000 operators \
-         in a row. Definitions can have those from cluster version 15."
+        "Split it, or write lists with IN or VALUES. Subqueries, views and conditions can have \
+         {MAX_DEPTH} levels. Calls and CASE can have about 1,000, and arithmetic 4,000 operators in a \
+         row, except in definitions before cluster version 15."
     ))
 }

@@ -70,7 +70,9 @@ impl Binder<'_> {
         };
         if ctes.len() > MAX_CTES {
             let what = format!("WITH can have at most {MAX_CTES} queries");
-            return Err(self.error_at(state::STATEMENT_TOO_COMPLEX, what, *location));
+            return Err(self
+                .error_at(state::STATEMENT_TOO_COMPLEX, what, *location)
+                .hint("Split the statement."));
         }
         for ast::Ident {
             value: name,

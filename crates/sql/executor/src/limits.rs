@@ -100,15 +100,18 @@ pub(crate) fn check_values(table: &Table, cells: &[Cell<'_>], context: &Context)
 
 /// Refuses an entry of an index that the store would not take. Rows have lost their large values.
 pub fn check_entry(table: &Table, entry: &Entry) -> SqlResult<()> {
-    let excess = match (entry.key.len(), entry.value.len()) {
+    let (excess, hint) = match (entry.key.len(), entry.value.len()) {
         // Such a key has been cut, so its size is unknown.
-        (key, _) if key > MAX_KEY_BYTES => format!("exceeds maximum {MAX_KEY_BYTES}"),
-        (_, value) if value > MAX_VALUE_BYTES => format!("{value} exceeds maximum {MAX_VALUE_BYTES}"),
+        (key, _) if key > MAX_KEY_BYTES => (
+            format!("exceeds maximum {MAX_KEY_BYTES}"),
+            "For lookups by =, create the index USING hash. Otherwise index md5(value), or a prefix.",
+        ),
+        (_, value) if value > MAX_VALUE_BYTES => (
+            format!("{value} exceeds maximum {MAX_VALUE_BYTES}"),
+            "Leave long columns out of INCLUDE.",
+        ),
         _ => return Ok(()),
     };
     let index = table.indexes.get(entry.index).map_or("", |index| &index.name);
-    Err(
-        SqlError::over_limit(format!("index row size {excess} for index \"{index}\""))
-            .hint("For lookups by =, create the index USING hash. Otherwise index md5(value), or a prefix."),
-    )
+    Err(SqlError::over_limit(format!("index row size {excess} for index \"{index}\"")).hint(hint))
 }

@@ -77,5 +77,5 @@ pub(crate) fn check_operands(count: usize) -> SqlResult<()> {
 
 pub(crate) fn too_deep() -> SqlError {
     SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply")
-        .hint("Expressions can have about 1,000 levels, or 4,000 operators in a row.")
+        .hint("Split it. Expressions can have about 1,000 levels, or 4,000 operators in a row.")
 }

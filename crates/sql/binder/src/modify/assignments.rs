@@ -249,7 +249,8 @@ impl Binder<'_> {
             new.in_parts.push(position);
             if new.in_parts.len() > MAX_PARTS {
                 let what = format!("a statement can have at most {MAX_PARTS} assignments with subscripts");
-                return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what));
+                return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what)
+                    .hint("Assign a slice or a whole value."));
             }
             let old = earlier.map_or(old, |earlier| new.set.remove(earlier).1);
             self.assign_subscripts(name, old, destination.path, value)

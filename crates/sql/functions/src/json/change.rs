@@ -198,7 +198,7 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     const MAX_SUBSCRIPTS: usize = 100;
     if subscripts.len() > MAX_SUBSCRIPTS {
         let what = format!("an assignment can have at most {MAX_SUBSCRIPTS} subscripts");
-        return Err(SqlError::over_limit(what));
+        return Err(SqlError::over_limit(what).hint("Use jsonb_set()."));
     }
     let empty = |is_array| {
         if is_array {

@@ -24,10 +24,10 @@ impl Term {
     /// `is_normal`: chains become sorted lists. Otherwise the query keeps its shape.
     fn of(tree: Tree<'_>, is_normal: bool, depth: usize) -> SqlResult<Self> {
         if depth > MAX_DEPTH {
-            return Err(SqlError::new(
-                state::STATEMENT_TOO_COMPLEX,
-                "tsquery is nested too deeply",
-            ));
+            return Err(
+                SqlError::new(state::STATEMENT_TOO_COMPLEX, "tsquery is nested too deeply")
+                    .hint(format!("At most {MAX_DEPTH} levels can be rewritten.")),
+            );
         }
         let (connective, mut pending) = match tree.node() {
             Node::Lexeme(lexeme) => return Ok(Self::Lexeme(lexeme.clone())),

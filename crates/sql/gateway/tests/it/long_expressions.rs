@@ -92,6 +92,55 @@ async fn calls_and_conditionals_nest_deeply() {
 }
 
 #[tokio::test]
+async fn conditions_that_are_nested_to_the_right_are_one_list() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t AS SELECT generate_series(0, 1001) AS a").await;
+    for (link, last, count) in [("= {} OR", "a = 0", "1001"), ("<> {} AND", "a <> 0", "1")] {
+        let open: String = (1..=1_000)
+            .map(|n| format!("a {} (", link.replace("{}", &n.to_string())))
+            .collect();
+        let query = format!("SELECT count(*) FROM t WHERE {open}{last}{}", ")".repeat(1_000));
+        assert_eq!(rows(&client, &query).await, [count], "{link}");
+    }
+    let grouped = "SELECT true AND (a > 0 AND a < 2) FROM t GROUP BY a > 0 AND a < 2 ORDER BY 1";
+    assert_eq!(rows(&client, grouped).await, ["f", "t"]);
+}
+
+#[tokio::test]
+async fn set_operations_that_are_nested_to_the_left_are_one_chain() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let close: String = (1..=400).map(|n| format!(") UNION (SELECT {})", n / 2)).collect();
+    let create = format!("CREATE VIEW v AS {}SELECT 0{close}", "(".repeat(400));
+    rows(&client, &create).await;
+    assert_eq!(rows(&client, "SELECT count(*) FROM v").await, ["201"]);
+    // Clauses and other operators end a chain.
+    for (query, count) in [
+        ("(SELECT 1 UNION SELECT 2 LIMIT 1) UNION SELECT 3", 2),
+        ("(SELECT 1 UNION SELECT 1) UNION ALL SELECT 1", 2),
+        ("(SELECT 1 UNION SELECT 2) EXCEPT SELECT 1", 1),
+        ("(VALUES (1), (2), (3) EXCEPT SELECT 1) EXCEPT SELECT 2", 1),
+    ] {
+        assert_eq!(rows(&client, query).await.len(), count, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn a_definition_that_is_too_large_is_named() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = format!(
+        "CREATE FUNCTION f() RETURNS text RETURN '{}'",
+        "x".repeat(1 << 20)
+    );
+    let error = client.batch_execute(&create).await.unwrap_err();
+    let error = error.as_db_error().unwrap();
+    assert_eq!(error.code().code(), "54000");
+    assert_eq!(error.message(), "the definition of function \"f\" is too large");
+}
+
+#[tokio::test]
 async fn a_view_with_a_long_chain_is_dumped_and_restored() {
     let server = Server::open().await;
     let client = server.connect().await;

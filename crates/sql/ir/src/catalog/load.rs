@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_types::limits::MAX_VALUE_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, change_log, keys};
@@ -108,6 +109,15 @@ pub async fn read_objects(txn: &dyn Transaction, from: u32, of: u32) -> SqlResul
 /// Encodes the value of a [`keys::descriptor`] key.
 pub fn encode_descriptor(object: &Object) -> SqlResult<Bytes> {
     let value = serde_json::to_vec(object).map_err(|error| damaged(&error.to_string()))?;
+    if value.len() > MAX_VALUE_BYTES {
+        let (kind, name, bytes) = (object.kind(), object.name(), value.len());
+        let what = format!("the definition of {kind} \"{name}\" is too large");
+        return Err(SqlError::over_limit(what)
+            .detail(format!(
+                "With comments and privileges it has {bytes} bytes; the limit is {MAX_VALUE_BYTES}."
+            ))
+            .hint("Keep long texts and lists of values in a table."));
+    }
     Ok(value.into())
 }
 

@@ -203,9 +203,11 @@ impl<'a> Scope<'a> {
     fn visit(self, values: usize) -> Outcome {
         tick(16 * values);
         let Some(left) = self.evaluation.visits.get().checked_sub(values) else {
-            return Err(Failure::Query(SqlError::over_limit(
-                "jsonpath leads to too many values",
-            )));
+            return Err(Failure::Query(
+                SqlError::over_limit("jsonpath leads to too many values").hint(format!(
+                    "It may visit {MAX_VISITS}. Name the keys instead of .**, or search a part of the value."
+                )),
+            ));
         };
         self.evaluation.visits.set(left);
         Ok(())

@@ -90,6 +90,9 @@ fn too_complex() -> SqlError {
         state::STATEMENT_TOO_COMPLEX,
         "jsonpath is too long or nested too deep",
     )
+    .hint(format!(
+        "Split it into paths of at most {MAX_DEPTH} levels and {MAX_STEPS} steps in a row."
+    ))
 }
 
 impl Parser<'_> {

@@ -225,7 +225,9 @@ impl Query {
 }
 
 fn too_large() -> SqlError {
-    SqlError::over_limit("tsquery is too large")
+    SqlError::over_limit("tsquery is too large").hint(format!(
+        "Split it into queries of at most {MAX_NODES} words and operators, and 1 MiB."
+    ))
 }
 
 fn encode(tree: Tree<'_>, out: &mut Vec<u8>) {

@@ -103,10 +103,10 @@ impl Parser<'_, '_> {
 
     fn operand(&mut self, depth: usize) -> SqlResult<Part> {
         if depth > MAX_DEPTH {
-            return Err(SqlError::new(
-                state::STATEMENT_TOO_COMPLEX,
-                "tsquery is nested too deeply",
-            ));
+            return Err(
+                SqlError::new(state::STATEMENT_TOO_COMPLEX, "tsquery is nested too deeply")
+                    .hint(format!("At most {MAX_DEPTH} levels are possible.")),
+            );
         }
         if !self.cursor.has_more() {
             return Err(self.cursor.error("no operand"));

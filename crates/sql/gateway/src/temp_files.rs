@@ -1,7 +1,7 @@
 //! The files that statements spill to. They are anonymous, so the operating system removes them
 //! when they are closed, also after a crash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -19,6 +19,8 @@ use tokio::task::spawn_blocking;
 const MAX_DEFAULT_QUOTA_BYTES: u64 = 16 << 30;
 /// A node that starts on a full disk must be able to spill once there is room again.
 const MIN_DEFAULT_QUOTA_BYTES: u64 = 64 << 20;
+/// How many dropped files may wait to be closed before new ones have to replace them.
+const MAX_DROPPED: usize = 64;
 
 /// Files on the disk of a directory. Fails if none can be created there.
 pub(crate) fn space(directory: PathBuf, quota_bytes: Option<u64>) -> io::Result<Arc<TempSpace>> {
@@ -34,16 +36,12 @@ pub(crate) fn space(directory: PathBuf, quota_bytes: Option<u64>) -> io::Result<
 
 struct Directory {
     path: PathBuf,
-    closing: Closing,
+    closing: Arc<Closing>,
 }
-
-/// Held while a file is closed. A merge drops many files at once, and a thread for each would stay
-/// in the pool for as long as statements use it. The allocator keeps memory for every such thread.
-type Closing = Arc<tokio::sync::Mutex<()>>;
 
 impl Directory {
     fn new(path: PathBuf) -> Self {
-        let closing = Closing::default();
+        let closing = Arc::default();
         Self { path, closing }
     }
 }
@@ -58,12 +56,59 @@ impl TempFiles for Directory {
     }
 }
 
+/// Closes dropped files on one thread. That takes long for a large file, whose blocks are freed. A
+/// merge drops many at once, and a thread for each would stay in the pool for as long as statements
+/// use it. The allocator keeps memory for every such thread.
+#[derive(Default)]
+struct Closing(Mutex<Dropped>);
+
+#[derive(Default)]
+struct Dropped {
+    files: VecDeque<CheckedFile>,
+    /// Whether a call of [`Closing::close_all`] is yet to find `files` empty.
+    has_closer: bool,
+}
+
+impl Closing {
+    fn add(self: &Arc<Self>, file: CheckedFile, runtime: &Handle) {
+        let had_closer = {
+            let mut dropped = self.0.lock();
+            dropped.files.push_back(file);
+            std::mem::replace(&mut dropped.has_closer, true)
+        };
+        if !had_closer {
+            let closing = self.clone();
+            runtime.spawn_blocking(move || closing.close_all());
+        }
+    }
+
+    fn close_all(&self) {
+        let next = || {
+            let mut dropped = self.0.lock();
+            dropped.has_closer = !dropped.files.is_empty();
+            dropped.files.pop_front()
+        };
+        std::iter::from_fn(next).for_each(drop);
+    }
+
+    /// Comes before a file is opened, and bounds the descriptors: no quota counts dropped files.
+    fn make_room(&self) {
+        let mut dropped = self.0.lock();
+        if dropped.files.len() >= MAX_DROPPED {
+            let file = dropped.files.pop_back();
+            // Others must not wait while it is closed.
+            drop(dropped);
+            drop(file);
+        }
+    }
+}
+
 struct Unnamed(Arc<Opening>);
 
 /// A file that is opened lazily.
 struct Opening {
     directory: PathBuf,
-    closing: Closing,
+    closing: Arc<Closing>,
     file: Mutex<Option<CheckedFile>>,
 }
 
@@ -112,7 +157,10 @@ impl Unnamed {
         let opening = self.0.clone();
         let work = move || match &mut *opening.file.lock() {
             Some(file) => work(file),
-            closed => work(closed.insert(CheckedFile::create(&opening.directory)?)),
+            closed => {
+                opening.closing.make_room();
+                work(closed.insert(CheckedFile::create(&opening.directory)?))
+            }
         };
         Box::pin(async move { spawn_blocking(work).await? })
     }
@@ -121,20 +169,11 @@ impl Unnamed {
 impl TempFile for Unnamed {
     fn write(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         let opening = self.0.clone();
-        let work = move |file: &mut CheckedFile| {
+        self.blocking(move |file| {
             if let Some(space) = Space::of(&opening.directory) {
                 space.check_spare(bytes.len() as u64)?;
             }
             file.write(offset, &bytes)
-        };
-        Box::pin(async move {
-            if offset == 0 {
-                // A new file waits for those that are being closed, which no quota counts. It
-                // does so in a task, because a suspended cursor would keep its turn.
-                let closing = self.0.closing.clone();
-                tokio::spawn(async move { drop(closing.lock().await) }).await?;
-            }
-            self.blocking(work).await
         })
     }
 
@@ -145,14 +184,9 @@ impl TempFile for Unnamed {
 
 impl Drop for Opening {
     fn drop(&mut self) {
-        // Closing a large file takes long, because its blocks are freed.
         let file = self.file.get_mut().take();
         if let (Some(file), Ok(runtime)) = (file, Handle::try_current()) {
-            let closing = self.closing.clone();
-            runtime.spawn(async move {
-                let turn = closing.lock_owned().await;
-                spawn_blocking(move || drop((file, turn)));
-            });
+            self.closing.add(file, &runtime);
         }
     }
 }
@@ -161,7 +195,6 @@ impl Drop for Opening {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-    use futures::FutureExt;
     use meridian_client::Builder;
     use meridian_client::fake::FakeCluster;
     use meridian_sql::engine::{Engine, Options};
@@ -250,29 +283,30 @@ mod tests {
     }
 
     #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn dropped_files_are_closed_before_a_new_one_is_opened() {
+    #[test]
+    fn a_slow_closer_gets_no_second_thread_and_holds_up_no_new_file() {
         let temporary = tempfile::tempdir().unwrap();
         let directory = Directory::new(temporary.path().canonicalize().unwrap());
-        let open_files = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.max_blocking_threads(1).build().unwrap();
+        let open_files_after = |spills: usize| {
+            runtime.block_on(async {
+                for _ in 0..spills {
+                    directory.create().write(100, "block".into()).await.unwrap();
+                }
+                // The only thread does all earlier work first.
+                spawn_blocking(|| ()).await.unwrap();
+            });
             let descriptors = std::fs::read_dir("/proc/self/fd").unwrap();
             let paths = descriptors.filter_map(|entry| entry.ok()?.path().read_link().ok());
             paths.filter(|path| path.starts_with(&directory.path)).count()
         };
-        let files = [(); 3].map(|()| directory.create());
-        for file in &files {
-            file.write(0, "block".into()).await.unwrap();
-        }
-        let turn = directory.closing.lock().await;
-        drop(files);
-        tokio::task::yield_now().await;
-        let (suspended, next) = (directory.create(), directory.create());
-        let mut unfinished = suspended.write(0, "block".into());
-        assert!((&mut unfinished).now_or_never().is_none());
-        assert_eq!(open_files(), 3);
-        drop(turn);
-        next.write(0, "block".into()).await.unwrap();
-        assert_eq!(open_files(), 1);
+        directory.closing.0.lock().has_closer = true;
+        assert_eq!(open_files_after(3), 3);
+        assert_eq!(open_files_after(MAX_DROPPED), MAX_DROPPED);
+        directory.closing.close_all();
+        assert_eq!(open_files_after(0), 0);
+        assert_eq!(open_files_after(3), 0);
     }
 
     #[test]

@@ -42,6 +42,8 @@ pub struct Jobs {
     pub is_cluster_active: watch::Sender<bool>,
     /// Notified when the node has opened or forgotten a database.
     pub databases_changed: Notify,
+    /// Wakes all statements that wait for another builder of an index. It keeps no permit.
+    pub build_changed: Notify,
 }
 
 impl Default for Jobs {
@@ -52,6 +54,7 @@ impl Default for Jobs {
             permits: Semaphore::new(PERMITS),
             is_cluster_active: watch::Sender::new(true),
             databases_changed: Notify::new(),
+            build_changed: Notify::new(),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Tells the other SQL nodes that privileges, roles or subscriptions have changed, and remembers
-//! what they tell.
+//! Tells the other SQL nodes that privileges, roles, subscriptions or index builds have changed,
+//! and remembers what they tell.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ const SILENCE_MICROS: i64 = 500_000;
 const PAUSE_MICROS: i64 = 10_000_000;
 
 /// The versions that a commit has left.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Announcement {
     /// The number of the database.
     pub database: u32,
@@ -31,6 +31,9 @@ pub struct Announcement {
     /// Whether the commit has changed a subscription, whose worker may run on any node.
     #[serde(default)]
     pub changes_subscriptions: bool,
+    /// Whether it has ended an index build or its backfill, for which any node may be waiting.
+    #[serde(default)]
+    pub changes_build: bool,
 }
 
 /// What a node has heard, and whom it cannot tell.
@@ -69,6 +72,9 @@ impl Question for Announcement {
             .fetch_max(self.roles_version, Ordering::AcqRel);
         if self.changes_subscriptions {
             node.jobs.of_node(Kind::Subscriptions).run_within(Duration::ZERO);
+        }
+        if self.changes_build {
+            node.jobs.build_changed.notify_waiters();
         }
     }
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod claims;
+mod waits;
 
 use std::future::pending;
 use std::task::Waker;
@@ -23,10 +24,13 @@ struct Node {
 }
 
 impl Node {
-    /// The count of the store's commits takes the place of the journal.
     fn start(cluster: &FakeCluster) -> Self {
+        Self::with_options(cluster, Options::within(Arc::default()))
+    }
+
+    /// The count of the store's commits takes the place of the journal.
+    fn with_options(cluster: &FakeCluster, options: Options) -> Self {
         let began = Instant::now();
-        let options = Options::within(Arc::default());
         let engines = crate::engines(
             cluster.client_with(Builder::default().changes_tables()),
             None,

@@ -46,15 +46,17 @@ mod pass;
 mod statement;
 mod step;
 
+use std::pin::pin;
 use std::sync::OnceLock;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, select};
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
-use meridian_sql_ir::liveness::is_vacant;
+use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::Begin;
+use meridian_sql_monitor::announcements::Announcement;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlResult};
@@ -71,7 +73,7 @@ use super::statistics::Statistics;
 const CONFLICTS_BEFORE_LOCK: usize = 16;
 /// How often a builder retries while the store fails.
 const ATTEMPTS: usize = 30;
-/// How long a builder waits for another one, after a failure, or for a lock once it is cancelled.
+/// How long a builder waits after a failure, or for a lock once it is cancelled.
 const PAUSE_MS: u64 = 1_000;
 /// How long jobs are shown after their end: half an hour.
 const SHOWN_MICROS: i64 = 1_800_000_000;
@@ -140,6 +142,8 @@ impl Engine {
         };
         let (mut begin, mut failures) = (Begin::default(), 0);
         loop {
+            // Before the step's snapshot, so that no later change is missed.
+            let changed = self.monitor.jobs.build_changed.notified();
             let step = self.build_step(begin, work, &mut passes).await;
             if let (Some(waiter), Err(error)) = (concurrent, &step)
                 && let Some(Refusal::Locked(key)) = error.refusal()
@@ -173,11 +177,14 @@ impl Engine {
                 }
                 Ok(Step::Started | Step::Swapped) => work.obstacle = None,
                 // The job `indexes` watches the other builder's claim, and may have more to build.
-                Ok(Step::Busy) if waiter.is_none() => return Ok(()),
-                Ok(Step::Busy) => {
+                Ok(Step::Busy { .. }) if waiter.is_none() => return Ok(()),
+                Ok(Step::Busy { expiry }) => {
                     // A pass would keep its snapshot and its files for as long as the other builds.
                     passes = Passes::new();
-                    self.store.sleep(PAUSE_MS).await;
+                    // The death of the other builder is no event, and its announcement can be lost.
+                    let left = expiry.saturating_sub((self.clock)());
+                    let millis = left.clamp(1, Runner::TERM_MICROS).unsigned_abs().div_ceil(1_000);
+                    select(pin!(changed), self.store.sleep(millis)).await;
                 }
                 Err(error) if work.obstacle.is_none() && Obstacle::of(&error).is_some() => {
                     work.obstacle = Obstacle::of(&error);
@@ -207,6 +214,20 @@ impl Engine {
                 }
             }
         }
+    }
+
+    /// Wakes the statements on all nodes that wait for a builder. It does not wait for the nodes.
+    fn announce_build(&self) {
+        let monitor = self.monitor.clone();
+        monitor.jobs.build_changed.notify_waiters();
+        let announcement = Announcement {
+            changes_build: true,
+            ..Announcement::default()
+        };
+        drop(self.store.spawn(Box::pin(async move {
+            monitor.announce(&announcement).await;
+            Ok(())
+        })));
     }
 
     /// Whether there is a job for an index.

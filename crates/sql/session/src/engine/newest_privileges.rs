@@ -86,8 +86,8 @@ impl EngineSession {
         (has_changed_roles || has_changed_privileges || open.changes_subscriptions).then(|| Announcement {
             database: open.catalog.database.number,
             catalog_version: open.catalog.version,
-            roles_version: 0,
             changes_subscriptions: open.changes_subscriptions,
+            ..Announcement::default()
         })
     }
 

@@ -9,7 +9,7 @@ use futures::future::{Either, select};
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::liveness::{Runner, is_vacant};
+use meridian_sql_ir::liveness::{JobRecord, Runner, is_vacant};
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
@@ -41,8 +41,8 @@ pub(super) enum Step {
     Started,
     /// Readers have the new entries of a rebuilt index, and the old ones are retired.
     Swapped,
-    /// Another builder has the job.
-    Busy,
+    /// Another builder has the job. Its claim lasts until `expiry`, unless it is renewed.
+    Busy { expiry: i64 },
 }
 
 /// What a step has to commit.
@@ -162,7 +162,13 @@ impl Engine {
                 match open.txn.commit().await {
                     // It keeps the lock, for which it may have waited long.
                     Err(error) if is_locked && conflicts < LOCKED_CONFLICTS => note_conflict(&open, error)?,
-                    committed => break committed.map(|()| step),
+                    Err(error) => break Err(error),
+                    Ok(()) => {
+                        if matches!(step, Step::Ended(_) | Step::Swapped) {
+                            self.announce_build();
+                        }
+                        break Ok(step);
+                    }
                 }
                 conflicts += 1;
             }
@@ -227,7 +233,8 @@ impl Engine {
                 written = Some(Written::Descriptor(step, table.storage));
             }
             Some(_) if is_busy => {
-                return Ok(Written::Nothing(Step::Busy));
+                let expiry = job.stamp().expiry(txn, Runner::TERM_MICROS).await?;
+                return Ok(Written::Nothing(Step::Busy { expiry }));
             }
             Some((table, ..)) => {
                 job.rows_total = total.unwrap_or(job.rows_total);
@@ -340,6 +347,7 @@ impl Engine {
             }
             self.store.sleep(Begin::BACKOFF_MS).await;
         }
+        self.announce_build();
         open.release_locks().await;
         Ok(())
     }

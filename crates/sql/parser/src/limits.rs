@@ -14,7 +14,7 @@ pub(crate) const MAX_STORED_DEPTH: usize = 4 * MAX_DEPTH;
 /// The levels that a query counts as, because every pass needs several frames for it.
 pub(crate) const QUERY_LEVELS: usize = 4;
 /// The limit of operands of one set operation.
-const MAX_OPERANDS: usize = 10_000;
+pub(crate) const MAX_OPERANDS: usize = 10_000;
 
 /// How long a text may be.
 #[derive(Clone, Copy)]

@@ -69,27 +69,37 @@ impl Parser<'_> {
                 _ => return Ok(left),
             };
             let (symbol, all, location) = (self.peek(0), self.peek(1) == "all", left.location);
-            let has_clauses = left.has_clauses();
+            let (left_depth, mut right) = (self.deepest, Vec::new());
+            while (self.peek(1) == "all") == all && self.eat(symbol) {
+                self.eat_any(&["all", "distinct"]);
+                right.push(self.nested(1, |parser| match operator {
+                    SetOperation::Intersect => parser.simple_query(),
+                    SetOperation::Union | SetOperation::Except => parser.set_operations(true),
+                })?);
+                limits::check_operands(1 + right.len())?;
+            }
+            let is_open = may_continue && !left.has_clauses();
             let mut operands = match left.body {
                 QueryBody::SetOperation {
                     operator: inner,
                     all: inner_all,
                     operands,
-                } if may_continue && (inner, inner_all) == (operator, all) && !has_clauses => operands,
+                } if is_open
+                    && (inner, inner_all) == (operator, all)
+                    && operands.len() + right.len() <= limits::MAX_OPERANDS =>
+                {
+                    operands
+                }
                 body => {
+                    // Only the left operand moves down.
+                    let deepest = std::mem::replace(&mut self.deepest, left_depth);
                     self.deepen(1 + usize::from(may_continue) * limits::QUERY_LEVELS)?;
+                    self.deepest = self.deepest.max(deepest);
                     vec![Query { body, ..left }]
                 }
             };
+            operands.append(&mut right);
             may_continue = false;
-            while (self.peek(1) == "all") == all && self.eat(symbol) {
-                self.eat_any(&["all", "distinct"]);
-                operands.push(self.nested(1, |parser| match operator {
-                    SetOperation::Intersect => parser.simple_query(),
-                    SetOperation::Union | SetOperation::Except => parser.set_operations(true),
-                })?);
-                limits::check_operands(operands.len())?;
-            }
             left = Query {
                 location,
                 ..Query::new(QueryBody::SetOperation {

@@ -4,6 +4,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Budget;
 
 use super::{code, statement};
+use crate::ast::{Dml, QueryBody, Statement};
 use crate::{Options, Reservation, TokenCounts, count_tokens};
 
 #[test]
@@ -101,4 +102,18 @@ fn parentheses_do_not_shorten_chains() {
     assert_eq!(code(&text(" + 1)", 4_000)), None);
     assert_eq!(code(&text(" OR b)", 4_000)), None);
     assert_eq!(code(&text(")", 5_001)), Some(state::STATEMENT_TOO_COMPLEX));
+}
+
+#[test]
+fn parentheses_divide_a_chain_of_queries_that_would_be_too_long() {
+    let first = format!("(TABLE t{})", " UNION TABLE t".repeat(9_998));
+    for (more, expected) in [(1, 10_000), (2, 3)] {
+        let text = first.clone() + &" UNION TABLE t".repeat(more);
+        let Statement::Dml(Dml::Query(query)) = statement(&text) else {
+            panic!("no query");
+        };
+        assert!(
+            matches!(&query.body, QueryBody::SetOperation { operands, .. } if operands.len() == expected)
+        );
+    }
 }

@@ -21,7 +21,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 pub(crate) use properties::{Field, Properties};
 
 use crate::records::{has_no_null, has_only_nulls};
-use crate::{BOOL, Binder, too_deep};
+use crate::{BOOL, Binder, Clause, MAX_DEPTH, too_deep};
 
 /// The operators of which programs write long chains.
 const CHAINING: [&str; 7] = ["+", "-", "*", "/", "||", "&", "|"];
@@ -30,7 +30,7 @@ const CHAINING: [&str; 7] = ["+", "-", "*", "/", "||", "&", "|"];
 const MAX_WEIGHT: usize = 4_100;
 /// The weight of a call or a conditional expression, for which the binder may make several nodes.
 const CALL_WEIGHT: usize = 4;
-/// Up to so many levels of `a OR (b OR …)` stay nested, so that GROUP BY can name one of them.
+/// Up to so many levels of `a OR (b OR …)` stay nested in a filter, which leaves room for operands.
 const MAX_NESTED_CONDITIONS: usize = 100;
 /// The operands of AND or OR that nodes before cluster version 15 parse.
 const MAX_PORTABLE_OPERANDS: usize = 10_000;
@@ -227,7 +227,12 @@ impl Binder<'_> {
         });
         // A long chain becomes one list, except in a definition, which is printed as it is nested.
         let depth = levels.clone().count();
-        let is_flat = depth > MAX_NESTED_CONDITIONS && self.definitions.mentions.is_none();
+        let is_long = match self.level.clause {
+            Clause::Plain(_) => depth > MAX_NESTED_CONDITIONS,
+            // GROUP BY may name an inner level.
+            _ => self.depth + depth > MAX_DEPTH,
+        };
+        let is_flat = is_long && self.definitions.mentions.is_none();
         let depth = if is_flat { depth } else { 1 };
         levels
             .zip(1..=depth)

@@ -103,8 +103,13 @@ async fn conditions_that_are_nested_to_the_right_are_one_list() {
         let query = format!("SELECT count(*) FROM t WHERE {open}{last}{}", ")".repeat(1_000));
         assert_eq!(rows(&client, &query).await, [count], "{link}");
     }
-    let grouped = "SELECT true AND (a > 0 AND a < 2) FROM t GROUP BY a > 0 AND a < 2 ORDER BY 1";
-    assert_eq!(rows(&client, grouped).await, ["f", "t"]);
+    let chain = |levels| format!("{}a < 2{}", "a > 0 AND (".repeat(levels), ")".repeat(levels));
+    for key in [chain(1), chain(120)] {
+        let grouped = format!("SELECT true AND ({key}) FROM t GROUP BY {key} ORDER BY 1");
+        assert_eq!(rows(&client, &grouped).await, ["f", "t"]);
+    }
+    let selected = format!("SELECT {} FROM t WHERE a = 1", chain(500));
+    assert_eq!(rows(&client, &selected).await, ["t"]);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use futures::{StreamExt, stream};
+use futures::stream;
 use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::internal::storage_read::Read;
@@ -154,8 +154,9 @@ pub(crate) async fn read(env: &Env, node: &NodeName, at: Timestamp, read: Read) 
         read: Some(read),
         trace: false,
     }];
-    // The node drops its reads when their stream ends.
-    let requests = stream::iter([StorageReadBatch { reads }]).chain(stream::pending());
+    // The requests must end. HTTP/2 otherwise keeps the call open after its answer is dropped, and
+    // such calls fill the connection that all services of the two nodes share.
+    let requests = stream::iter([StorageReadBatch { reads }]);
     let mut client =
         StorageClient::new(env.network.transport(node)).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let call = async { client.read(requests).await?.into_inner().message().await };

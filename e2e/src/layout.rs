@@ -22,8 +22,8 @@ pub struct Layout {
     pub ranges: usize,
     /// Whether the processes publish metrics.
     pub metrics: bool,
-    /// The storage engine. `None`: the default.
-    pub engine: Option<&'static str>,
+    /// A setting of the storage nodes, as `NAME = VALUE` in TOML.
+    pub storage_setting: Option<&'static str>,
 }
 
 impl Default for Layout {
@@ -37,7 +37,7 @@ impl Default for Layout {
             routers: 2,
             ranges: 1,
             metrics: false,
-            engine: None,
+            storage_setting: None,
         }
     }
 }
@@ -162,8 +162,7 @@ pub(crate) fn one_region(layout: Layout) -> Configured {
     }) {
         write!(text, "[[cluster.range]]\nstart = \"{start}\"\n").expect("a string");
     }
-    let storage = layout.engine.map(|engine| format!("engine = \"{engine}\""));
-    let settings = storage.map(|setting| ("storage", setting));
+    let settings = layout.storage_setting.map(|it| ("storage", it.to_owned()));
     configured(text, wanted, layout.metrics, settings)
 }
 

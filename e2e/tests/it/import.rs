@@ -44,15 +44,15 @@ async fn an_import_survives_sigkill_of_all_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn an_import_into_sled_survives_sigkill_of_all_nodes() {
-    survives_sigkill(Some("sled")).await;
+    survives_sigkill(Some("engine = \"sled\"")).await;
 }
 
-async fn survives_sigkill(engine: Option<&'static str>) {
+async fn survives_sigkill(storage_setting: Option<&'static str>) {
     let mut cluster = Cluster::start(Layout {
         routers: 1,
         storages: 1,
         queries: 1,
-        engine,
+        storage_setting,
         ..Layout::default()
     })
     .await;
@@ -92,7 +92,11 @@ async fn survives_sigkill(engine: Option<&'static str>) {
     );
     println!("{} of {RECORDS} records were there after the kill", partial.len());
     let is_fjall = cluster.directory().join("storage-1/storage/fjall").exists();
-    assert_eq!(is_fjall, engine.is_none(), "the configured engine is used");
+    assert_eq!(
+        is_fjall,
+        storage_setting.is_none(),
+        "the configured engine is used"
+    );
 
     // Repeating the import completes it, and the result survives another SIGKILL.
     stdout(kv_cli(&cluster).arg("import").arg(&input));

@@ -141,6 +141,32 @@ fn the_shell_of_dev_verifies_its_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn a_pass_may_have_more_pages_than_a_connection_has_streams() {
+    const PAGES: u64 = 4_200;
+    let cluster = Cluster::start(Layout {
+        storages: 2,
+        storage_setting: Some("page_bytes = 1"),
+        ..Layout::one_of_each()
+    })
+    .await;
+    let client = cluster.client().await;
+    let filled = client.transact(|txn| async move {
+        for number in 0..PAGES {
+            txn.put(number.to_string(), "x").await?;
+        }
+        Ok(())
+    });
+    filled.await.unwrap();
+    let verified = verify(&cluster, &["--check", "storage", "--cpu-percent", "100"]);
+    assert_eq!(verified.code, 0, "{verified:?}");
+    assert!(verified.checked("storage") >= PAGES, "{verified:?}");
+    // Other nodes relay the calls of a connection that is full, until theirs are full too.
+    let log = cluster.log("router-1");
+    assert!(!log.contains("route=Via"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn dead_nodes_are_named_and_a_continuous_run_outlives_its_router() {
     let mut cluster = Cluster::start(Layout {
         storages: 3,

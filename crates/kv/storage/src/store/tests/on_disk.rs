@@ -100,6 +100,19 @@ fn foreign_content_is_refused() {
     refuses_foreign_content(open_fjall);
 }
 
+#[test]
+fn the_marks_of_an_undone_first_ingestion_are_no_foreign_content() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_fjall(dir.path()).unwrap();
+    put(&store, encoding::BATCH_MARK_KEY, b"");
+    put(&store, encoding::CLEARED_KEY, &7_u64.to_be_bytes());
+    let mut unmarked = store.tree.batch();
+    store.tree.remove(&mut unmarked, encoding::FORMAT_KEY);
+    assert!(store.tree.commit(unmarked).is_ok());
+    store.close();
+    assert!(all_versions(&open_fjall(dir.path()).unwrap(), 10).is_empty());
+}
+
 fn is_moved_aside_after_damage<T: Tree>(open: impl Fn(&Path) -> Result<TreeStore<T>>) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("not-a-directory");

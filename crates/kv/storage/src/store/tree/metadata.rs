@@ -52,9 +52,16 @@ impl<T: Tree> TreeStore<T> {
         Ok(Timestamp(self.get(key)?.map_or(Ok(0), number)?))
     }
 
+    /// A store's first write may be an ingestion. If a crash undoes it, the format goes with it,
+    /// and only the engine's own marks remain.
     fn is_empty(&self) -> Result<bool> {
-        let first = self.range(Bound::Unbounded, Bound::Unbounded).next();
-        Ok(self.ok(first.transpose())?.is_none())
+        for record in self.range(Bound::Unbounded, Bound::Unbounded) {
+            let (key, _) = self.ok(record)?;
+            if ![encoding::BATCH_MARK_KEY, encoding::CLEARED_KEY].contains(&key.as_ref()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Marks the store as belonging to the cluster. Fails if it belongs to another one.

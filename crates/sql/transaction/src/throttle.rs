@@ -6,14 +6,20 @@ use crate::Transactions;
 
 /// After each commit of a client, so many commits of the work give way.
 const YIELDING_COMMITS: usize = 32;
-/// A pause has a millisecond for so many keys.
+/// The shortest pause has a millisecond for so many keys.
 const KEYS_PER_PAUSE_MS: usize = 200;
+/// A pause is so many times as long as the work before it, which is slower on a busy cluster.
+const PAUSE_PER_WORK: u64 = 2;
+/// Slow work lengthens a pause at most by this factor, so that it ends under any load.
+const MAX_STRETCH: u64 = 6;
 
 /// Tells one piece of work when to make smaller commits, each after a pause.
 pub struct Throttle {
     /// The count of the clients' commits at the last question.
     seen: u64,
     yielding: usize,
+    /// The time at which the last pause ended, in microseconds.
+    resumed: i64,
 }
 
 impl Throttle {
@@ -22,6 +28,7 @@ impl Throttle {
         Self {
             seen: shared.client_commits.load(Relaxed),
             yielding: 0,
+            resumed: (shared.resources.clock)(),
         }
     }
 
@@ -40,8 +47,17 @@ impl Throttle {
         self.yielding > 0
     }
 
-    /// The pause before such a commit of so many keys.
-    pub fn pause_ms(keys: usize) -> u64 {
-        (keys / KEYS_PER_PAUSE_MS) as u64
+    /// Waits before such a commit of so many keys. None of the work's commits may be in flight.
+    pub async fn pause(&mut self, shared: &Transactions, keys: usize) {
+        let clock = &shared.resources.clock;
+        let worked_ms = clock().abs_diff(self.resumed) / 1_000;
+        shared.store().sleep(pause_ms(keys, worked_ms)).await;
+        self.resumed = clock();
     }
+}
+
+/// The pause before a commit of so many keys, if the previous one has taken `worked_ms`.
+pub(crate) fn pause_ms(keys: usize, worked_ms: u64) -> u64 {
+    let least_ms = (keys / KEYS_PER_PAUSE_MS) as u64;
+    (PAUSE_PER_WORK * worked_ms).clamp(least_ms, MAX_STRETCH * least_ms)
 }

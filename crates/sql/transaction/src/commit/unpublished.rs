@@ -257,7 +257,7 @@ impl Workspace {
         while let Some(chunk) = self.next_chunk(&mut writes).await? {
             if throttle.gives_way(&self.shared) {
                 pipeline.finish().await?;
-                store.sleep(Throttle::pause_ms(chunk.len())).await;
+                throttle.pause(&self.shared, chunk.len()).await;
             }
             pipeline.make_room().await?;
             done.fetch_add(chunk.len() as u64, Relaxed);

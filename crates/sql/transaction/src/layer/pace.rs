@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 
+use crate::CHUNK_BYTES;
 use crate::block::BlockInfo;
-use crate::{CHUNK_BYTES, Throttle};
+use crate::throttle::pause_ms;
 
 /// Enough to hide a round trip between regions.
 pub(super) const IN_FLIGHT: usize = 3;
@@ -14,8 +15,6 @@ pub(super) const IN_FLIGHT: usize = 3;
 const DISTANCE_MS: u64 = 20;
 /// The fastest of so many commits is taken to have met no queue.
 const SAMPLES: usize = 32;
-/// Queues lengthen a pause at most by this factor, so that a fold ends under any load.
-const MAX_STRETCH: u64 = 3;
 /// So many bytes of wide rows count as a key.
 const BYTES_PER_KEY: usize = 256;
 
@@ -60,13 +59,12 @@ impl Pace {
 
     /// The commit of this block, beside clients.
     pub(super) fn giving_way(&self, block: &BlockInfo) -> Step {
-        let least_ms = Throttle::pause_ms(block.keys.max(block.raw_bytes / BYTES_PER_KEY));
-        if least_ms == 0 || self.needless >= IN_FLIGHT {
+        let keys = block.keys.max(block.raw_bytes / BYTES_PER_KEY);
+        let pause_ms = pause_ms(keys, self.recent_ms.back().copied().unwrap_or_default());
+        if pause_ms == 0 || self.needless >= IN_FLIGHT {
             return Step::at_once(1);
         }
         let fastest_ms = self.recent_ms.iter().copied().min().unwrap_or_default();
-        let queued_ms = self.recent_ms.back().map_or(0, |last| last - fastest_ms);
-        let pause_ms = queued_ms.clamp(least_ms, least_ms * MAX_STRETCH);
         Step {
             blocks: 1,
             in_flight: IN_FLIGHT.min(1 + (fastest_ms / DISTANCE_MS) as usize),
@@ -122,22 +120,22 @@ mod tests {
     }
 
     #[test]
-    fn queues_lengthen_the_pause_and_only_distance_adds_commits() {
+    fn slow_commits_lengthen_the_pause_and_only_distance_adds_commits() {
         assert_eq!(after(false, &[]), (1, 5));
-        assert_eq!(after(false, &[Some(4), Some(14)]), (1, 10));
-        assert_eq!(after(false, &[Some(4), Some(900)]), (1, 15));
-        assert_eq!(after(false, &[Some(4), Some(900), Some(5)]), (1, 5));
-        assert_eq!(after(false, &[Some(70), None, Some(72)]), (3, 5));
+        assert_eq!(after(false, &[Some(4), Some(14)]), (1, 28));
+        assert_eq!(after(false, &[Some(4), Some(900)]), (1, 30));
+        assert_eq!(after(false, &[Some(4), Some(900), Some(2)]), (1, 5));
+        assert_eq!(after(false, &[Some(70), None, Some(72)]), (3, 30));
         let mut moved = [Some(70); SAMPLES + 1];
         moved[0] = Some(4);
-        assert_eq!(after(false, &moved), (3, 5));
+        assert_eq!(after(false, &moved), (3, 30));
     }
 
     #[test]
     fn an_awaited_fold_and_folded_blocks_have_no_pause() {
         assert_eq!(after(true, &[Some(4), Some(14)]), (1, 0));
         assert_eq!(after(false, &[None; 3]), (3, 0));
-        assert_eq!(after(false, &[None, None, None, Some(4), None]), (1, 5));
+        assert_eq!(after(false, &[None, None, None, Some(4), None]), (1, 8));
     }
 
     #[test]

@@ -356,11 +356,11 @@ impl Engine {
     /// Commits the chunks that are ready, and meanwhile makes the next ones.
     async fn run_round(&self, pass: &mut Pass, batch_rows: u64) -> SqlResult<()> {
         let mut count = pass.ready.len().min(DEPTH);
-        if pass.throttle.gives_way(&self.transactions)
-            && let Some(entries) = pass.ready.front().map(Vec::len)
-        {
-            count = 1;
-            self.store.sleep(Throttle::pause_ms(entries)).await;
+        if pass.throttle.gives_way(&self.transactions) {
+            count = count.min(1);
+            // A round without a chunk reads and sorts rows, which takes a processor too.
+            let keys = pass.ready.front().map_or(batch_rows as usize, Vec::len);
+            pass.throttle.pause(&self.transactions, keys).await;
         }
         let chunks: Vec<Vec<KeyValue>> = pass.ready.drain(..count).collect();
         // The writers of other nodes need not touch its entries, yet their reads wait for a round.

@@ -278,8 +278,18 @@ impl Engine {
         // The lower crates rely on this call, which registers the built-in objects.
         crate::builtins();
         let catalog = Arc::<Mutex<_>>::default();
+        let transactions = Transactions::new(Resources {
+            store: store.clone(),
+            clock: clock.clone(),
+            liveness: liveness.clone(),
+            budget: budget.clone(),
+            temp_space: options.temp_space.clone(),
+            database,
+            thresholds: options.transactions,
+        });
         let statistics = Arc::new(statistics::Statistics::new(
             store.clone(),
+            transactions.clone(),
             clock.clone(),
             catalog.clone(),
         ));
@@ -296,15 +306,7 @@ impl Engine {
         });
         Arc::new(Self {
             statistics,
-            transactions: Transactions::new(Resources {
-                store: store.clone(),
-                clock: clock.clone(),
-                liveness: liveness.clone(),
-                budget: budget.clone(),
-                temp_space: options.temp_space.clone(),
-                database,
-                thresholds: options.transactions,
-            }),
+            transactions,
             queue: notifications::Queue::default(),
             hub: notifications::Hub::new(store.clone(), monitor.jobs.commits()),
             jobs: jobs::DatabaseJobs::new(&monitor.jobs, &options.database),

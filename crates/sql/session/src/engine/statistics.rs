@@ -44,6 +44,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_transaction::{Transactions, Workspace};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::tally::DatabaseTally;
 use parking_lot::{Mutex, MutexGuard};
@@ -58,6 +59,7 @@ use super::Clock;
 /// The statistics of one database in this process.
 pub(super) struct Statistics {
     store: Arc<dyn Store>,
+    transactions: Arc<Transactions>,
     clock: Clock,
     /// The latest committed catalog that the engine knows.
     catalog: Arc<Mutex<Arc<Catalog>>>,
@@ -68,9 +70,15 @@ pub(super) struct Statistics {
 }
 
 impl Statistics {
-    pub(super) fn new(store: Arc<dyn Store>, clock: Clock, catalog: Arc<Mutex<Arc<Catalog>>>) -> Self {
+    pub(super) fn new(
+        store: Arc<dyn Store>,
+        transactions: Arc<Transactions>,
+        clock: Clock,
+        catalog: Arc<Mutex<Arc<Catalog>>>,
+    ) -> Self {
         Self {
             store,
+            transactions,
             clock,
             catalog,
             cache: Mutex::default(),
@@ -94,7 +102,12 @@ impl Statistics {
             .retain(|oid| catalog.table(oid).is_some() || catalog.index(oid).is_some());
     }
 
-    /// The latest snapshot. Dropping it ends it.
+    /// The latest snapshot, with the rows of its layers. Dropping it ends it.
+    async fn rows(&self) -> SqlResult<Arc<Workspace>> {
+        self.transactions.begin(Begin::only_reading(), Vec::new()).await
+    }
+
+    /// The same without layers, for stored statistics and for sizes on disk.
     async fn snapshot(&self) -> SqlResult<Box<dyn Transaction>> {
         self.store.begin(Begin::only_reading()).await
     }

@@ -50,7 +50,7 @@ impl Statistics {
         mut tables: Vec<&Table>,
         unreported: &BTreeMap<u32, Vec<Commit>>,
     ) -> SqlResult<BTreeMap<Oid, RowEstimate>> {
-        let txn = self.snapshot().await?;
+        let txn = self.rows().await?;
         tables.sort_by_key(|table| table.storage);
         let (mut estimates, mut unsampled) = (BTreeMap::new(), Vec::new());
         for tables in tables.chunks(CHUNK) {

@@ -88,7 +88,7 @@ impl Engine {
         let (time, start) = ((self.clock)(), self.statistics.cache().entry(table).total);
         let effort = Effort::Full(target, self.statistics.cache().entry(table).expected_rows());
         let drawing = async {
-            let (txn, roles) = (self.statistics.snapshot().await?, self.directory.0.roles());
+            let (txn, roles) = (self.statistics.rows().await?, self.directory.0.roles());
             analyze(&*txn, table, catalog, roles, effort, &self.memory()).await
         };
         let registration = self.statistics.cache().entry(table).begin_background();

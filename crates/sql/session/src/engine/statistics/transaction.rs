@@ -86,7 +86,7 @@ impl Statistics {
             return Ok(());
         }
         let start = self.cache().entry(table).total;
-        let txn = self.snapshot().await?;
+        let txn = self.rows().await?;
         let summary = summaries(&*txn, &[table]).await?.pop().flatten();
         self.follow(&*txn, table, summary).await?;
         let Some(lack) = lack() else { return Ok(()) };
@@ -212,10 +212,10 @@ impl TransactionStatistics {
         let (is_own, reads_own) = self.privacy(table, &run.transaction);
         let (time, start) = ((shared.clock)(), shared.cache().entry(table).total);
         let _analyzing = (!is_own && columns.is_empty()).then(|| shared.cache().entry(table).begin_analyze());
-        let snapshot = shared.snapshot().await?;
+        let snapshot = shared.rows().await?;
         let (txn, seen) = match reads_own {
             true => (&*run.txn, run.transaction.changes.of(table)),
-            false => (&*snapshot, Changes::default()),
+            false => (&*snapshot as _, Changes::default()),
         };
         let target = env.context.settings.integer("default_statistics_target");
         let expected = shared.cache().entry(table).expected_rows() + seen.added as f64;

@@ -126,10 +126,12 @@ fn table_locks(tables: &[(u32, &str)], mode: LockMode) -> (Vec<Lock>, Vec<KeyRan
     (locks.chain(gates).collect(), watched.collect())
 }
 
-/// Watches the fences of the locked rows, because a layer changes a row before its fold writes it.
+/// Watches the fences of the locked and watched rows, because a layer changes a row before its fold
+/// writes it.
 fn watch_fences<'a>(locks: impl Iterator<Item = &'a Lock>, watched: &mut Vec<KeyRange>) {
-    let rows = locks.filter(|lock| keys::index_of(&lock.key.0).is_some());
-    let tables: BTreeSet<u32> = rows.filter_map(|lock| keys::storage(&lock.key.0)).collect();
+    let table_of = |key: &Key| keys::index_of(&key.0).and(keys::storage(&key.0));
+    let mut tables: BTreeSet<u32> = locks.filter_map(|lock| table_of(&lock.key)).collect();
+    tables.extend(watched.iter().filter_map(|range| table_of(&range.start)));
     watched.extend(
         tables
             .into_iter()

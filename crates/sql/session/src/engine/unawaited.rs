@@ -9,6 +9,7 @@
 //! | the guard of a referenced row | 23503 | the commit passes the holder's |
 //! | the version of a table | the usual retry | if it has not read the table, `compatible` counts its lock from the grant |
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -168,7 +169,7 @@ impl EngineSession {
         };
         let newest = grant.map(|grant| grant.newest.0).filter(|newest| *newest > 0);
         open.begin.min_start = open.begin.min_start.max(newest);
-        let is_unchanged = self.engine.are_unchanged(open, skipped.clone()).await;
+        let is_unchanged = self.engine.are_unchanged(open, &skipped).await;
         if logged(is_unchanged, "look for the writes of earlier lock holders") == Some(true) {
             return Ok(());
         }
@@ -187,8 +188,12 @@ impl EngineSession {
 }
 
 impl Engine {
-    /// Whether nobody has written these ascending keys since the transaction began.
-    async fn are_unchanged(&self, open: &TransactionState, skipped: Vec<Bytes>) -> SqlResult<bool> {
+    /// Whether nobody has written these keys since the transaction began, not even in a layer.
+    async fn are_unchanged(&self, open: &TransactionState, skipped: &[Bytes]) -> SqlResult<bool> {
+        let fences = skipped
+            .iter()
+            .filter_map(|key| keys::storage(key).map(keys::fence));
+        let asked: BTreeSet<Bytes> = fences.chain(skipped.iter().cloned()).collect();
         let begin = Begin {
             min_start: open.begin.min_start,
             ..Begin::only_reading()
@@ -198,7 +203,7 @@ impl Engine {
             return Ok(false);
         };
         let change = storage
-            .first_change(open.workspace.first_snapshot(), skipped, Vec::new())
+            .first_change(open.workspace.first_snapshot(), Vec::from_iter(asked), Vec::new())
             .await;
         now.rollback().await;
         Ok(change?.is_none())

@@ -79,6 +79,8 @@ pub struct CommitSettings {
     pub is_patient: bool,
     /// A wait for another transaction fails with 55P03 after this time; 0: never.
     pub lock_timeout_ms: u64,
+    /// It holds locks for which writers may wait. Only then does that time end a wait for a fold.
+    pub stops_writers: bool,
     /// Set from when the transaction may be committed. Until then, the commit can be cancelled.
     pub is_committing: Option<Arc<AtomicBool>>,
 }
@@ -165,7 +167,7 @@ impl Submission {
     /// A cautious commit was refused, and this locker has taken its locks since.
     pub fn end_caution(&mut self, locker: Option<Arc<dyn Locker>>) {
         if let Some(commit) = &mut self.0 {
-            commit.settings.is_cautious = false;
+            (commit.settings.is_cautious, commit.settings.stops_writers) = (false, true);
             commit.options.locker = locker;
         }
     }

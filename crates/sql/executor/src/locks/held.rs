@@ -277,6 +277,13 @@ impl HeldLocks {
                 .any(|bulk| bulk.tenure == Tenure::Promised && bulk.count > 0)
     }
 
+    /// Whether it holds a row, or a table in a mode that excludes its writers.
+    pub fn stops_writers(&self) -> bool {
+        let stops = |lock: &Lock| lock.mode >= LockMode::Share && keys::storage(&lock.key.0).is_some();
+        let state = self.state.lock();
+        state.held.keys().any(stops) || state.bulk.iter().any(|bulk| bulk.count > 0)
+    }
+
     /// The keys of its advisory locks.
     pub fn advisory_keys(&self) -> Vec<Bytes> {
         let state = self.state.lock();

@@ -144,6 +144,7 @@ impl Cluster {
     /// Indexes match their tables, and no block or abandoned row is left.
     async fn assert_clean(&self) {
         assert_eq!(self.engine.verify().await.unwrap(), [""; 0]);
+        self.engine.fold_layers().await.unwrap();
         self.engine.collect_garbage().await.unwrap();
         let leased = KeyRange::new(Key(keys::table(FIRST_AHEAD).0), Key(keys::table(u32::MAX).0));
         let client = self.servers[0].store();
@@ -262,6 +263,59 @@ async fn large_statements_get_through_on_a_busy_table() {
         assert_eq!(rows(&b, SUMS).await, ["200|860"]);
         cluster.assert_clean().await;
     }
+}
+
+/// Inserts 1,000 rows beside another writer, so that the commit leaves its fold behind.
+async fn leave_fold(a: &Client, b: &Client) {
+    rows(
+        a,
+        "BEGIN; INSERT INTO t SELECT g, g, 1 FROM generate_series(201, 1200) g",
+    )
+    .await;
+    rows(b, "UPDATE t SET n = 2 WHERE id = 1").await;
+    rows(a, "COMMIT").await;
+}
+
+#[tokio::test]
+async fn analyze_counts_the_rows_of_a_layer() {
+    let (_cluster, a, b) = Cluster::open("").await;
+    leave_fold(&a, &b).await;
+    rows(&a, "ANALYZE t").await;
+    assert_eq!(
+        rows(&a, "SELECT reltuples FROM pg_class WHERE relname = 't'").await,
+        ["1200"]
+    );
+}
+
+#[tokio::test]
+async fn lock_timeout_does_not_fail_a_schema_change_on_the_fold_of_its_backfill() {
+    for parameters in ["", READ_COMMITTED] {
+        let (cluster, a, b) = Cluster::open(parameters).await;
+        leave_fold(&a, &b).await;
+        rows(&a, "SET lock_timeout = 20; ALTER TABLE t ALTER n SET NOT NULL").await;
+        assert_eq!(rows(&b, SUMS).await, ["1200|1201"]);
+        cluster.assert_clean().await;
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_that_has_waited_for_a_large_commit_cascades_to_its_rows() {
+    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    let observer = cluster.servers[1].connect_with("").await;
+    let child = "CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES t ON DELETE CASCADE);
+        CREATE INDEX ON child (parent)";
+    rows(&a, child).await;
+    let insert = "BEGIN; INSERT INTO child SELECT g, 1 + g / 1000 FROM generate_series(1, 1000) g";
+    rows(&a, insert).await;
+    rows(&observer, "INSERT INTO child VALUES (0, 3)").await;
+    let commit = async {
+        eventually(&observer, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;
+        rows(&a, "COMMIT").await
+    };
+    join(rows(&b, "BEGIN; DELETE FROM t WHERE id = 2"), commit).await;
+    assert_eq!(rows(&b, "SELECT count(*) FROM child").await, ["1000"]);
+    rows(&b, "COMMIT").await;
+    cluster.assert_clean().await;
 }
 
 #[tokio::test]

@@ -187,6 +187,7 @@ impl EngineSession {
             touches_fences: open.changes_publications(),
             is_patient: waiting.wait == LockWait::Patiently,
             lock_timeout_ms: waiting.timeout_ms,
+            stops_writers: open.scope.held.stops_writers(),
             is_committing: Some(self.is_committing.clone()),
         });
         let lane = self

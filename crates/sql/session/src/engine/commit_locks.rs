@@ -250,7 +250,7 @@ impl TransactionState {
         let _shown = env.context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(&env.context);
-        Box::pin(self.workspace.await_folds(&locks, waiting.timeout_ms)).await?;
+        Box::pin(self.await_folds(&locks, waiting)).await?;
         self.wait_for_users(earlier_users, waiting).await?;
         self.outlast_writers_of_roles(&env.catalog, &env.context).await?;
         let grant = self
@@ -380,10 +380,20 @@ impl TransactionState {
         locks.extend(last);
         let waiting = Waiting::for_commit(context, Tenure::Firm);
         if self.changes_schema() {
-            Box::pin(self.workspace.await_folds(&locks, waiting.timeout_ms)).await?;
+            Box::pin(self.await_folds(&locks, waiting)).await?;
         }
         let taken = self.scope.held.take(locks, Vec::new(), waiting).await;
         taken.map(drop).map_err(|error| self.failed_wait(error, context))
+    }
+
+    /// Waits for the folds that a schema change with these locks needs. They belong to committed
+    /// transactions, perhaps of its own client. So `lock_timeout` counts only if writers wait for it.
+    pub(super) async fn await_folds(&self, locks: &[Lock], waiting: Waiting) -> SqlResult<()> {
+        let timeout_ms = match self.scope.held.stops_writers() {
+            true => waiting.timeout_ms,
+            false => 0,
+        };
+        self.workspace.await_folds(locks, timeout_ms).await
     }
 
     /// The error of a commit's wait. Only a client that has asked for locks expects a deadlock.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
@@ -262,10 +263,13 @@ impl Commit {
 
     /// Waits until a layer is removed, and helps to fold it.
     pub(super) async fn wait_for_fold(&mut self, layer: &Layer) -> SqlResult<()> {
-        let shared = &self.workspace.shared;
+        let (shared, mut timeout_ms) = (&self.workspace.shared, self.settings.lock_timeout_ms);
         // In older cluster versions, a fold never pauses, and no writer passes it.
         let fold = if Feature::LargeData.is_enabled(&*self.snapshot.txn) {
             self.waits.admit_writers_during_fold().await;
+            if !self.settings.stops_writers {
+                timeout_ms = 0;
+            }
             Fold::awaited(shared, layer)
         } else {
             self.waits.unlock_fences().await;
@@ -280,21 +284,28 @@ impl Commit {
                 .map(keys::fence),
         );
         self.workspace.enter(CommitPhase::Waiting, &Arc::default(), 0);
-        self.workspace
-            .within_timeout(fold, self.settings.lock_timeout_ms)
-            .await
+        self.workspace.within_timeout(fold, timeout_ms).await
     }
 
-    /// The transaction is committed. The client waits for the fold all the same, as backpressure:
-    /// it cannot write faster than the cluster folds, and its next transaction meets no layer.
+    /// The transaction is committed. The client waits for the fold all the same, so that its next
+    /// transaction meets no layer. It leaves a slow fold behind, with two exceptions. Beside another
+    /// layer, the wait is backpressure. And a `lock_timeout` could fail its next commit on this fold.
     pub(super) async fn fold_own(&self) {
         if let Some(staged) = &self.partitioned.staged {
             let fold = Fold::of(&self.workspace.shared, &staged.layer);
             fold.is_contended.store(self.has_met_writers, Relaxed);
             self.workspace
                 .enter(CommitPhase::Folding, &fold.done, staged.keys);
-            // A background task goes on with it.
-            logged(fold.ended.await, "fold a committed layer");
+            // After a failure, the job `layers` goes on with it.
+            let ended = fold.ended.map(|ended| {
+                logged(ended, "fold a committed layer");
+                Ok(())
+            });
+            let ended = self.workspace.shared.store().spawn(ended.boxed());
+            match self.snapshot.layers.is_empty() && self.settings.lock_timeout_ms == 0 {
+                true => drop(select(ended, fold.slowed).await),
+                false => drop(ended.await),
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::channel::oneshot;
 use futures::future::{BoxFuture, Shared};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
@@ -32,11 +33,15 @@ use crate::{Throttle, Transactions, logged};
 
 /// After so many commits beside a layer, a process asks its fold to give way.
 const BUSY_COMMITS: usize = 16;
+/// A fold is *slow* once so many of its commits have given way: more than for one client's commit.
+const SLOW_COMMITS: usize = 64;
 
 /// A fold that this process runs. It goes on if no one waits for it.
 #[derive(Clone)]
 pub(crate) struct Fold {
     pub(crate) ended: Shared<BoxFuture<'static, SqlResult<()>>>,
+    /// Its sender is dropped when it becomes slow, or ends.
+    pub(crate) slowed: Shared<oneshot::Receiver<()>>,
     /// How many keys are in their tables.
     pub(crate) done: Arc<AtomicU64>,
     /// Its tables have other writers, perhaps in other processes, so it gives way until its end.
@@ -108,14 +113,23 @@ impl Fold {
             let (done, is_contended) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
             let (owner, layer, counter, flag) =
                 (shared.clone(), layer.clone(), done.clone(), is_contended.clone());
+            let (sender, slowed) = oneshot::channel();
             let work = async move {
-                let result = fold(&owner, &layer, is_awaited, &counter, &flag).await;
+                let (mut sender, mut yielded) = (Some(sender), 0);
+                let on_yield = || {
+                    yielded += 1;
+                    if yielded == SLOW_COMMITS {
+                        drop(sender.take());
+                    }
+                };
+                let result = fold(&owner, &layer, is_awaited, &counter, &flag, on_yield).await;
                 owner.folds.running.lock().remove(&id);
                 result
             };
             let ended = shared.store().spawn(work.boxed()).shared();
             Self {
                 ended,
+                slowed: slowed.shared(),
                 done,
                 is_contended,
             }
@@ -154,6 +168,7 @@ async fn fold(
     is_awaited: bool,
     done: &Arc<AtomicU64>,
     is_contended: &AtomicBool,
+    mut on_yield: impl FnMut(),
 ) -> SqlResult<()> {
     let admits_writers = {
         let txn = reader(shared).await?;
@@ -185,7 +200,11 @@ async fn fold(
     }
     let mut throttle = Throttle::new(shared);
     let gives_way = move |is_asked: bool| {
-        admits_writers && (throttle.gives_way(shared) || is_asked || is_contended.load(Relaxed))
+        let is_busy = throttle.gives_way(shared) || is_asked || is_contended.load(Relaxed);
+        if admits_writers && is_busy {
+            on_yield();
+        }
+        admits_writers && is_busy
     };
     let folded = fold_and_remove(shared, layer, is_awaited, done, gives_way).await;
     if let Some(locker) = locker {

@@ -7,7 +7,7 @@ use futures::poll;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Store, Transaction, Validation};
 use meridian_sql_ir::temp::TempSpace;
-use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_layers};
+use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_layers, listed_layers};
 use meridian_types::{Key, Lock, LockMode};
 use tokio::task::yield_now;
 
@@ -146,6 +146,49 @@ async fn a_large_commit_succeeds_though_another_row_is_written_after_each_of_its
     writers.await.unwrap();
     assert_eq!(sum(&transactions).await, 120);
     assert!(!is_listed(&store).await);
+}
+
+/// Commits so many even rows, after another transaction has written their table.
+async fn commit_beside_writer(store: &TestStore, transactions: &Arc<Transactions>, rows: u16) {
+    let txn = even_rows(store, rows).await;
+    small(transactions, 5).await.commit().await.unwrap();
+    txn.commit().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_leaves_only_a_slow_fold_behind() {
+    let (store, transactions) = current_cluster();
+    even_rows(&store, 200).await.commit().await.unwrap();
+    assert!(!is_listed(&store).await);
+
+    let (store, transactions_beside) = current_cluster();
+    commit_beside_writer(&store, &transactions_beside, 200).await;
+    assert!(is_listed(&store).await);
+    assert_eq!(sum(&transactions_beside).await, sum(&transactions).await + 100);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(!is_listed(&store).await);
+    assert_eq!(sum(&transactions_beside).await, sum(&transactions).await + 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_awaits_its_slow_fold_if_another_table_has_a_layer() {
+    let (store, transactions) = current_cluster();
+    let other = begin(&transactions).await;
+    fill(&*other, 8, 0..20, 3).await;
+    let mut commit = other.commit();
+    while !store.keys().contains(&keys::layers()) {
+        assert!(poll!(&mut commit).is_pending());
+        yield_now().await;
+    }
+    drop(commit);
+    commit_beside_writer(&store, &transactions, 200).await;
+    let txn = store.begin(Begin::default()).await.unwrap();
+    let list = txn.get(vec![keys::layers()], false).await.unwrap().remove(0);
+    let layers = listed_layers(list.as_ref()).unwrap();
+    assert!(
+        matches!(&layers[..], [(_, tables)] if *tables == [8]),
+        "{layers:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -190,7 +190,7 @@ pub(super) async fn lock_table(
     if let Some(waiting) = queueing.filter(|_| !spares_writers) {
         // Even under the weaker mode, a schema change may queue behind it, and writers behind that.
         let strongest = [table_lock(table.storage, LockMode::Share)];
-        Box::pin(open.workspace.await_folds(&strongest, waiting.timeout_ms)).await?;
+        Box::pin(open.await_folds(&strongest, waiting)).await?;
     }
     let descriptor = lock_on(keys::descriptor(table.oid), LockMode::ForKeyShare);
     let online = [

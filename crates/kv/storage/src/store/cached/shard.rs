@@ -31,6 +31,9 @@ const ENTRY_BYTES: u64 = 192;
 const USUAL_ENTRY_BYTES: u64 = 512;
 /// One entry takes at most this fraction of a shard.
 const LARGEST_PART: u64 = 4;
+/// A larger entry is not cached. The search that it would save costs little beside its transfer,
+/// and the chunks of one large SQL value would evict thousands of rows.
+const MAX_ENTRY_BYTES: u64 = 64 << 10;
 
 /// Why a lookup has no answer.
 #[derive(Clone, Copy, Debug)]
@@ -175,7 +178,7 @@ impl Shard {
     }
 
     fn fits(&self, key: &[u8], value: Option<&Bytes>) -> bool {
-        bytes(key, value) <= self.largest
+        bytes(key, value) <= self.largest.min(MAX_ENTRY_BYTES)
     }
 
     /// The approximate memory in use, in bytes.
@@ -209,4 +212,22 @@ fn own(version: &Version<Bytes>) -> Version<Bytes> {
 /// Copies the value, because a slice would keep the whole message or block of the engine in memory.
 fn copy(value: &Bytes) -> Bytes {
     Bytes::copy_from_slice(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_value_is_not_cached_although_there_is_room() {
+        let mut shard = Shard::new(4 << 20);
+        for (key, length, is_cached) in [(b"a", 32 << 10, true), (b"b", 256 << 10, false)] {
+            let version = Version {
+                timestamp: Timestamp::MAX,
+                value: Some(Bytes::from(vec![0_u8; length])),
+            };
+            shard.keep(key, Some(&version), shard.changes());
+            assert_eq!(shard.look_up(key, Timestamp::MAX).is_ok(), is_cached);
+        }
+    }
 }

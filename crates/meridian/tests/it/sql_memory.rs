@@ -204,6 +204,34 @@ async fn statements_that_need_too_much_are_refused() {
 }
 
 #[tokio::test]
+async fn json_that_fills_a_third_of_the_memory_is_expanded_and_changed() {
+    let server = Capped::start(1024).await;
+    let client = server.connect().await;
+    let setup = r#"CREATE TYPE item AS (id int);
+        CREATE TABLE j (k int PRIMARY KEY, v jsonb);
+        INSERT INTO j SELECT 1, ('[' || repeat('{"id":123456},', n) || '{"id":1}]')::jsonb
+        FROM generate_series(699999, 699999) n"#;
+    assert_eq!(answer(&client, setup).await, "");
+    for text in [
+        "SELECT count(*) FROM j, jsonb_array_elements(v)",
+        "SELECT count(*) FROM j, json_array_elements(v::json)",
+        "SELECT count(id) FROM j, jsonb_to_recordset(v) x (id int)",
+        "SELECT count(id) FROM j, jsonb_populate_recordset(NULL::item, v)",
+        "UPDATE j SET v = jsonb_set(v, '{0,id}', '700000') WHERE k = 1 RETURNING v -> 0 ->> 'id'",
+    ] {
+        assert_eq!(answer(&client, text).await, "700000", "{text}");
+    }
+    // Each call copies an element of about 12 MiB.
+    let nested = r#"INSERT INTO j SELECT 2, ('[[' || repeat('{"id":1},', 100000) || '1]]')::jsonb"#;
+    assert_eq!(answer(&client, nested).await, "");
+    for (count, expected) in [(2, "1"), (100, "53200")] {
+        let calls = vec!["jsonb_array_elements(v)"; count].join(", ");
+        let text = format!("SELECT count(*) FROM j, ROWS FROM ({calls}) x WHERE k = 2");
+        assert_eq!(answer(&client, &text).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn rows_beyond_the_memory_are_spilled_within_the_quota() {
     let server = Capped::spilling(768, 600 << 20).await;
     let client = server.connect().await;

@@ -78,7 +78,7 @@ impl ExecutionContext {
         for ordinal in 1.. {
             let mut row = Vec::with_capacity(width);
             row.extend_from_slice(input);
-            let mut has_ended = true;
+            let (mut has_ended, mut copied) = (true, 0);
             for (call, results) in &mut running {
                 let end = row.len() + call.columns.len();
                 let values = match results {
@@ -87,6 +87,12 @@ impl ExecutionContext {
                 };
                 if let Some(values) = values {
                     has_ended = false;
+                    // The batch counts a row only once all calls have copied their parts into it.
+                    if scan.calls.len() > 1 {
+                        let bytes = size::owned_row(&values);
+                        held.add(bytes)?;
+                        copied += bytes;
+                    }
                     append(&mut row, call, values);
                 }
                 row.resize(end, Datum::Null);
@@ -94,6 +100,7 @@ impl ExecutionContext {
             if has_ended {
                 break;
             }
+            held.release(copied);
             row.extend(scan.with_ordinality.then_some(Datum::Int8(ordinal)));
             if batch.push(row)? {
                 batch.send(out).await?;
@@ -119,8 +126,7 @@ impl ExecutionContext {
         };
         let args = self.eval_all(args, row, env).await?;
         for arg in &args {
-            held.add_value(arg)?;
-            // Those for JSON and strings materialize all their rows.
+            held.add(size::owned(arg))?;
             held.add(size::rows_of(function.name, arg))?;
         }
         let results: Results = match function.implementation {

@@ -401,6 +401,13 @@ impl Modifier<'_> {
             held.add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;
             changes.push((row, new));
         }
+        // RETURNING never spills its first row, and counts it from here on.
+        if let [(_, new)] = changes.as_slice()
+            && self.results.returned.is_some()
+            && self.results.count == 0
+        {
+            held.release(size::owned_row(new));
+        }
         self.replace(changes, set, is_last).await
     }
 

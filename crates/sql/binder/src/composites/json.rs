@@ -1,8 +1,9 @@
 //! `json_populate_record` and related functions, whose first argument tells the type of the result.
 
-use meridian_sql_functions::json;
+use meridian_sql_functions::{Rows, json};
 use meridian_sql_ir::expr::{Env, Expr, check_dimensions};
 use meridian_sql_ir::function::Descriptor;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::json::{parse, write_jsonb};
 use meridian_sql_types::value::{Array, Json, Record};
@@ -94,17 +95,27 @@ fn populate(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         ));
     };
     let invalid = |what: String| Err(SqlError::invalid_value(what));
+    let work = |json: &Datum| size::work("json_populate_record", json, *ty);
+    let mut scratch = env.context.memory.scratch();
+    scratch.add(match ty.element().is_some() && !name.is_empty() {
+        true => size::rows_of(for_type(json, ELEMENTS), json),
+        false => work(json),
+    })?;
     match (ty.element(), opening(json)) {
         (None, _) if json.is_null() => Ok(base.clone()),
         _ if name.is_empty() || json.is_null() => value_of(env, json, (*ty).into(), base),
         (None, _) => record_of(env, json, *ty, anonymous, base),
         (Some(element), '[') => {
-            let mut rows = Vec::new();
+            let (shape, mut rows) = (shape_of(env, element, anonymous), Vec::new());
             for item in elements(env, json)? {
+                let (item, mut of_item) = (item?, env.context.memory.scratch());
+                of_item.add(work(&item))?;
                 if opening(&item) != '{' {
                     return invalid(format!("argument of {name} must be an array of objects"));
                 }
-                rows.push(record_of(env, &item, element, anonymous, base)?);
+                let row = filled(env, &item, &shape, base)?;
+                scratch.add(size::heap(&row) + size::slot::<Datum>())?;
+                rows.push(row);
             }
             Ok(Datum::array(element, rows))
         }
@@ -127,21 +138,25 @@ fn opening(json: &Datum) -> char {
     }
 }
 
-/// The rows of a function that takes JSON apart. Parts of `json` stay as they were written.
-fn parts(env: &Env, json: &Datum, [for_json, for_jsonb]: [&str; 2]) -> SqlResult<Vec<Vec<Datum>>> {
-    let name = if matches!(json, Datum::Json(_)) {
-        for_json
-    } else {
-        for_jsonb
-    };
-    let found = json::SETS.iter().find(|function| function.name == name);
-    let function = found.ok_or_else(|| SqlError::internal(format!("the function {name} is missing")))?;
-    (function.call)(&env.context, std::slice::from_ref(json))?.collect()
+const ELEMENTS: [&str; 2] = ["json_array_elements", "jsonb_array_elements"];
+
+fn for_type(json: &Datum, [for_json, for_jsonb]: [&'static str; 2]) -> &'static str {
+    match json {
+        Datum::Json(_) => for_json,
+        _ => for_jsonb,
+    }
 }
 
-fn elements(env: &Env, json: &Datum) -> SqlResult<Vec<Datum>> {
-    let rows = parts(env, json, ["json_array_elements", "jsonb_array_elements"])?;
-    Ok(rows.into_iter().flatten().collect())
+/// The rows of a function that takes JSON apart. Parts of `json` stay as they were written.
+fn parts(env: &Env, json: &Datum, names: [&'static str; 2]) -> SqlResult<Rows> {
+    let name = for_type(json, names);
+    let found = json::SETS.iter().find(|function| function.name == name);
+    let function = found.ok_or_else(|| SqlError::internal(format!("the function {name} is missing")))?;
+    (function.call)(&env.context, std::slice::from_ref(json))
+}
+
+fn elements(env: &Env, json: &Datum) -> SqlResult<impl Iterator<Item = SqlResult<Datum>> + use<>> {
+    Ok(parts(env, json, ELEMENTS)?.map(|row| row.map(|mut values| values.pop().unwrap_or_default())))
 }
 
 /// A record of a type without its values, and the names and types of its fields.
@@ -182,9 +197,15 @@ fn record_of(env: &Env, json: &Datum, ty: Oid, anonymous: &[Datum], base: &Datum
         let what = format!("cannot make a composite value from {given} of JSON");
         return Err(SqlError::invalid_value(what));
     }
-    let (empty, fields) = shape_of(env, ty, anonymous);
-    let (members, mut values) = (parts(env, json, ["json_each", "jsonb_each"])?, Vec::new());
-    for (position, (name, ty)) in fields.into_iter().enumerate() {
+    filled(env, json, &shape_of(env, ty, anonymous), base)
+}
+
+/// A record of this shape, with the members of an object.
+fn filled(env: &Env, json: &Datum, shape: &(Record, Vec<(&str, Type)>), base: &Datum) -> SqlResult<Datum> {
+    let (empty, fields) = shape;
+    let members = parts(env, json, ["json_each", "jsonb_each"])?.collect::<SqlResult<Vec<_>>>()?;
+    let mut values = Vec::with_capacity(fields.len());
+    for (position, &(name, ty)) in fields.iter().enumerate() {
         let old = match base {
             Datum::Record(fields) => fields.get(position).cloned().unwrap_or_default(),
             _ => Datum::Null,
@@ -233,7 +254,7 @@ fn array_of(env: &Env, json: &Datum, element: Type) -> SqlResult<Datum> {
             if opening(array) != '[' {
                 return Err(SqlError::invalid_text("expected JSON array"));
             }
-            let items = elements(env, array)?;
+            let items = elements(env, array)?.collect::<SqlResult<Vec<_>>>()?;
             if *length.get_or_insert(items.len()) != items.len() {
                 return Err(SqlError::invalid_text("malformed JSON array")
                     .detail("Its inner arrays differ in length."));

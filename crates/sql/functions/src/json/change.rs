@@ -1,6 +1,7 @@
 //! Functions that return a changed jsonb.
 
 use std::collections::HashSet;
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use super::args::{jsonb, list};
@@ -74,6 +75,20 @@ fn change(mut value: &mut Json, steps: &[Option<&str>], how: Change) -> SqlResul
     Ok(())
 }
 
+/// Inserts an item without doubling the memory of the list.
+fn add<T>(list: &mut Vec<T>, at: usize, item: T) {
+    list.reserve_exact(1);
+    list.insert(at, item);
+}
+
+/// Copies some items, into no more memory than the list has.
+fn kept<T: Clone>(list: &[T], is_kept: impl Fn(&T) -> bool) -> Vec<T> {
+    let mut rest = Vec::with_capacity(list.len());
+    rest.extend(list.iter().filter(|&item| is_kept(item)).cloned());
+    rest.shrink_to_fit();
+    rest
+}
+
 fn change_field(pairs: &mut Vec<(Arc<str>, Json)>, key: &str, how: Change) -> SqlResult<()> {
     let place = pairs.binary_search_by(|(found, _)| key_order(found, key));
     match (place, how) {
@@ -91,7 +106,7 @@ fn change_field(pairs: &mut Vec<(Arc<str>, Json)>, key: &str, how: Change) -> Sq
         }
         (Err(at), _) => {
             if let Some(new) = how.added() {
-                pairs.insert(at, (key.into(), new.clone()));
+                add(pairs, at, (key.into(), new.clone()));
             }
         }
     }
@@ -105,15 +120,15 @@ fn change_element(values: &mut Vec<Json>, index: i64, how: Change) {
                 *value = new.clone();
             }
         }
-        (Some(at), Change::Before(new)) => values.insert(at, new.clone()),
-        (Some(at), Change::After(new)) => values.insert(at + 1, new.clone()),
+        (Some(at), Change::Before(new)) => add(values, at, new.clone()),
+        (Some(at), Change::After(new)) => add(values, at + 1, new.clone()),
         (Some(at), Change::Delete) => {
             values.remove(at);
         }
         (None, _) => {
             if let Some(new) = how.added() {
                 let at = if index < 0 { 0 } else { values.len() };
-                values.insert(at, new.clone());
+                add(values, at, new.clone());
             }
         }
     }
@@ -227,7 +242,7 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 let (Ok(index) | Err(index)) = found;
                 is_new = found.is_err();
                 if is_new {
-                    pairs.insert(index, (step.into(), Json::Null));
+                    add(pairs, index, (step.into(), Json::Null));
                 }
                 &mut pairs[index].1
             }
@@ -270,13 +285,10 @@ pub fn delete_path(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 fn without(value: &Json, is_deleted: impl Fn(&str) -> bool) -> SqlResult<Datum> {
     match value {
-        Json::Object(pairs) => {
-            let rest = pairs.iter().filter(|(key, _)| !is_deleted(key));
-            datum(Json::Object(rest.cloned().collect()))
-        }
+        Json::Object(pairs) => datum(Json::Object(kept(pairs, |(key, _)| !is_deleted(key)))),
         Json::Array(values) => {
-            let is_kept = |value: &&Json| !matches!(value, Json::String(text) if is_deleted(text));
-            datum(Json::Array(values.iter().filter(is_kept).cloned().collect()))
+            let is_kept = |value: &Json| !matches!(value, Json::String(text) if is_deleted(text));
+            datum(Json::Array(kept(values, is_kept)))
         }
         _ => Err(SqlError::invalid_value("cannot delete from scalar")),
     }
@@ -319,17 +331,15 @@ pub fn delete_element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// `jsonb || jsonb`
 pub fn concatenate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let values = |value: &Json| match value {
-        Json::Array(values) => values.clone(),
-        other => vec![other.clone()],
-    };
+    fn values(value: &Json) -> &[Json] {
+        match value {
+            Json::Array(values) => values,
+            other => from_ref(other),
+        }
+    }
     match (jsonb(args, 0)?.as_ref(), jsonb(args, 1)?.as_ref()) {
         (Json::Object(a), Json::Object(b)) => datum(object(a.iter().chain(b).cloned().collect())),
-        (a, b) => {
-            let mut joined = values(a);
-            joined.extend(values(b));
-            datum(Json::Array(joined))
-        }
+        (a, b) => datum(Json::Array([values(a), values(b)].concat())),
     }
 }
 

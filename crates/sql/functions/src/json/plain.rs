@@ -1,11 +1,12 @@
 //! Functions on json, which is kept as text. Values inside are returned as they were written.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::args::{json, steps};
 use super::array_index;
 use crate::Rows;
-use crate::args::{int, text};
+use crate::args::{any, int, text};
 use crate::strings::size;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::json::reader::{Event, Reader};
@@ -225,13 +226,20 @@ pub fn each<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows>
 /// json_array_elements
 pub fn elements<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let suffix = if AS_TEXT { "_text" } else { "" };
-    match parts(json(args, 0)?)? {
-        Parts::Array(values) => rows(
-            values
-                .into_iter()
-                .map(|value| Ok(vec![convert::<AS_TEXT>(value)?]))
-                .collect::<SqlResult<_>>()?,
-        ),
+    let whole = json(args, 0)?;
+    match parts(whole)? {
+        Parts::Array(values) => {
+            let place = |value: &str| {
+                let start = value.as_ptr().addr().saturating_sub(whole.as_ptr().addr());
+                start..start + value.len()
+            };
+            let places: Vec<Range<usize>> = values.into_iter().map(place).collect();
+            let kept = [any(args, 0)?.clone()];
+            let row = move |place: Range<usize>| -> SqlResult<Vec<Datum>> {
+                Ok(vec![found::<AS_TEXT>(json(&kept, 0)?.get(place))?])
+            };
+            Ok(Box::new(places.into_iter().map(row)))
+        }
         Parts::Object(_) => Err(SqlError::invalid_value(format!(
             "cannot call json_array_elements{suffix} on a non-array"
         ))),

@@ -218,6 +218,8 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
     let bytes = match argument {
         // Too short to matter, whatever is made of it.
         Datum::Text(text) | Datum::Json(text) if text.len() < 1 << 10 => return text.len(),
+        // It counts for itself, because it can take an array element by element.
+        Datum::Json(_) | Datum::Jsonb(_) if name == "populate" => return 0,
         Datum::Json(text) => return parsed(text),
         // A cast makes one tree, and no copies.
         Datum::Text(text) if name.is_empty() && result == Oid::JSONB => return parsed(text),
@@ -228,6 +230,10 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
         _ if is_scalar => return 0,
         // They copy a part. To walk through a large document for each of them would be slow.
         Datum::Jsonb(_) if is_lookup(name) => return 0,
+        // One copy of the tree, and of a list in it that is moved or sorted. Nothing is printed.
+        Datum::Jsonb(_) if result == Oid::JSONB && is_change(name) => {
+            return heap(argument).saturating_mul(2);
+        }
         Datum::Jsonb(_) if name.is_empty() => flattened(argument, written(argument, u32::from(is_json))),
         _ => written(argument, u32::from(is_json)),
     };
@@ -237,7 +243,26 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
 /// What a set-returning function may keep of an argument while it returns its rows.
 pub fn rows_of(name: &str, argument: &Datum) -> usize {
     match argument {
+        // The bounds of each element, and one of them as a value.
+        Datum::Json(text)
+            if name.starts_with("json_array_elements") && text.trim_start().starts_with('[') =>
+        {
+            let commas = text.bytes().paced().filter(|byte| *byte == b',').count();
+            commas
+                .saturating_mul(slot::<&str>())
+                .saturating_add(2 * text.len())
+        }
         Datum::Json(text) => parsed(text),
+        // These copy one part at a time, and the reader of the row counts it.
+        Datum::Jsonb(_) if matches!(name, "jsonb_array_elements" | "jsonb_each" | "jsonb_object_keys") => 0,
+        Datum::Jsonb(json) if matches!(name, "jsonb_array_elements_text" | "jsonb_each_text") => {
+            let longest = match json.as_ref() {
+                Json::Array(values) => values.iter().map(flat_json).max(),
+                Json::Object(pairs) => pairs.iter().map(|(_, value)| flat_json(value)).max(),
+                _ => None,
+            };
+            longest.unwrap_or(0).saturating_mul(COPIES)
+        }
         Datum::Jsonb(_) => written(argument, 0).saturating_mul(2),
         // At most a row for each character, but mostly one for each word.
         Datum::Text(text) if name.ends_with("_to_table") => {
@@ -258,6 +283,14 @@ fn is_lookup(name: &str) -> bool {
         name,
         "->" | "->>" | "#>" | "#>>" | "jsonb_typeof" | "jsonb_extract_path" | "jsonb_extract_path_text"
     )
+}
+
+fn is_change(name: &str) -> bool {
+    matches!(name, "||" | "-" | "#-")
+        || matches!(
+            name.strip_prefix("jsonb_"),
+            Some("set" | "set_lax" | "insert" | "assign" | "concat" | "delete" | "delete_path")
+        )
 }
 
 /// What a text takes if it is parsed as JSON or as an array.
@@ -429,6 +462,24 @@ mod tests {
     use super::*;
     use crate::Context;
     use crate::types::text;
+
+    #[test]
+    fn functions_on_jsonb_reserve_what_they_copy() {
+        let shown = format!("[{}1e900]", r#"{"id": 123456},"#.repeat(5_000));
+        let value = text::parse(&shown, Oid::JSONB.into(), &Context::default()).unwrap();
+        let tree = heap(&value);
+        for name in ["jsonb_set", "jsonb_insert", "||", "-", "#-"] {
+            assert!(
+                (tree..=2 * tree).contains(&work(name, &value, Oid::JSONB)),
+                "{name}"
+            );
+        }
+        // This one prints its argument.
+        assert!(work("||", &value, Oid::TEXT) > COPIES * tree);
+        assert_eq!(rows_of("jsonb_array_elements", &value), 0);
+        assert!((900..10_000).contains(&rows_of("jsonb_array_elements_text", &value)));
+        assert!(rows_of("jsonb_path_query", &value) > tree);
+    }
 
     #[test]
     fn no_text_is_longer_than_was_counted() {

@@ -220,3 +220,23 @@ async fn many_rows_and_entries_stay_in_their_database() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_database_is_dropped_while_a_large_commit_is_being_folded() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    rows(&first, "CREATE DATABASE shop").await;
+    let loader = server.try_connect("shop").await.unwrap();
+    let writer = server.try_connect("shop").await.unwrap();
+    rows(&loader, "CREATE TABLE t (id int PRIMARY KEY, v text)").await;
+    let load = "BEGIN; INSERT INTO t SELECT g, repeat('x', 500) FROM generate_series(1, 30000) g";
+    rows(&loader, load).await;
+    // Beside another writer, the commit leaves its fold behind.
+    rows(&writer, "INSERT INTO t VALUES (0, '')").await;
+    rows(&loader, "COMMIT").await;
+    rows(&first, "DROP DATABASE shop").await;
+    assert_eq!(
+        rows(&first, "SELECT datname FROM pg_database").await,
+        ["meridian"]
+    );
+}

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use meridian_sql_ddl::{check_template, new_database, require_createdb};
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
-use meridian_sql_ir::catalog::{Catalog, Database};
+use meridian_sql_ir::catalog::{Catalog, Database, keys};
 use meridian_sql_ir::privileges::{Protected, require_member};
 use meridian_sql_ir::store::{Attempts, Begin, Transaction};
 use meridian_sql_parser::ast;
-use meridian_sql_transaction::logged;
+use meridian_sql_transaction::{listed_layers, logged};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ use crate::syntax::redacted;
 
 /// How often a change is tried while others change databases, too.
 const ATTEMPTS: usize = 100;
+/// The pause after the drop of a database has lost against the fold of one of its layers.
+const FOLD_WAIT_MS: u64 = 100;
 /// Another name of the first database, to which the scripts of `pg_dumpall` connect.
 const TEMPLATE: &str = "template1";
 
@@ -275,9 +277,31 @@ impl Engine {
             }
             Removals::check(&*txn, &*txn, context, 0, |_| false).await?;
             match recorded(context, &[redacted(statement)], txn.commit()).await {
+                // A fold outlives the sessions of its database, but it ends.
+                Err(error) if error.is_refusal() && self.drops_layer(&change).await? => {
+                    self.store.sleep(FOLD_WAIT_MS).await;
+                }
                 Err(error) if attempts.retry_after(&error) => {}
                 result => return result.map(|()| true),
             }
         }
+    }
+
+    /// Whether a change drops a database that has a layer (R29).
+    async fn drops_layer(&self, change: &Change<'_>) -> SqlResult<bool> {
+        let Change::Drop { name, .. } = change else {
+            return Ok(false);
+        };
+        let txn = self.store.begin(Begin::only_reading()).await?;
+        let Some(dropped) = Database::named(&*txn, name, false).await? else {
+            return Ok(false);
+        };
+        let key = keys::across(
+            self.known_catalog().database.number,
+            dropped.number,
+            &keys::layers(),
+        );
+        let record = txn.get(vec![key], false).await?.pop().flatten();
+        Ok(listed_layers(record.as_ref()).is_ok_and(|layers| !layers.is_empty()))
     }
 }

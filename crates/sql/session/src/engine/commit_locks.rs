@@ -387,7 +387,7 @@ impl TransactionState {
     }
 
     /// Waits for the folds that a schema change with these locks needs. They belong to committed
-    /// transactions, perhaps of its own client. So `lock_timeout` counts only if writers wait for it.
+    /// transactions, perhaps of its own client. So `lock_timeout` counts only if it stops writers.
     pub(super) async fn await_folds(&self, locks: &[Lock], waiting: Waiting) -> SqlResult<()> {
         let timeout_ms = match self.scope.held.stops_writers() {
             true => waiting.timeout_ms,

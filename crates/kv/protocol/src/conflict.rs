@@ -9,6 +9,7 @@
 //! It also protects what open attempts have read (R11). Deleted key ranges are in `deletions`, and
 //! the keys of large commits in `runs`.
 
+mod by_key;
 mod deletions;
 mod entry;
 mod holds;
@@ -17,7 +18,7 @@ mod newest;
 mod runs;
 mod summary;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
 use meridian_types::mutation::{Rule, is_broken};
@@ -25,13 +26,12 @@ use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
 
 pub use newest::NewestWrite;
 
+use by_key::ByKey;
 use deletions::Deletions;
 use entry::Entry;
 use holds::Holds;
 use runs::Runs;
 use summary::Summary;
-
-use crate::sorted::sorted;
 
 /// The newest write of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,9 +148,8 @@ const MAX_SPANS: usize = 512;
 /// has a timestamp `<= oldest_start`. A key may also be in `runs`: the newer write counts.
 #[derive(Clone, Debug)]
 pub struct RecentWrites {
-    /// A hash table, because nearly all lookups are for single keys. No result depends on its
-    /// order.
-    by_key: HashMap<Key, Entry>,
+    /// Hashed, because nearly all lookups are for single keys.
+    by_key: ByKey,
     in_order: BTreeSet<Key>,
     /// Numbers instead of keys make its searches read less than half as much memory.
     by_time: BTreeMap<(Timestamp, u64), Key>,
@@ -181,7 +180,7 @@ impl Hash for RecentWrites {
             summary,
             oldest_start,
         } = self;
-        (sorted(by_key), in_order, by_time, created, runs, holds, deletions).hash(state);
+        (by_key, in_order, by_time, created, runs, holds, deletions).hash(state);
         (size_bytes, limit_bytes, summary, oldest_start).hash(state);
     }
 }
@@ -190,7 +189,7 @@ impl RecentWrites {
     /// An empty memory of `limit_bytes` that cannot check starts below `window_low`.
     pub fn new(limit_bytes: usize, window_low: Timestamp) -> Self {
         Self {
-            by_key: HashMap::new(),
+            by_key: ByKey::new(limit_bytes),
             in_order: BTreeSet::new(),
             by_time: BTreeMap::new(),
             created: 0,
@@ -224,7 +223,7 @@ impl RecentWrites {
 
     /// How many keys are remembered. Those of large commits count for each of them.
     pub fn len(&self) -> usize {
-        self.by_key.len() + self.keys_in_runs(Timestamp::ZERO)
+        self.in_order.len() + self.keys_in_runs(Timestamp::ZERO)
     }
 
     /// Whether no key is remembered.

@@ -1,4 +1,4 @@
-//! Lets the background work of a process give way to its clients: folds and index builds.
+//! Lets the bulk work of a process give way to its clients: layers and index builds.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -6,6 +6,8 @@ use crate::Transactions;
 
 /// After each commit of a client, so many commits of the work give way.
 const YIELDING_COMMITS: usize = 32;
+/// So many bytes of wide rows or of blocks count as a key.
+pub(crate) const BYTES_PER_KEY: usize = 256;
 /// The shortest pause has a millisecond for so many keys.
 const KEYS_PER_PAUSE_MS: usize = 200;
 /// A pause is so many times as long as the work before it, which is slower on a busy cluster.

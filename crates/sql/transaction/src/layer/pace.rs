@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use crate::CHUNK_BYTES;
 use crate::block::BlockInfo;
-use crate::throttle::pause_ms;
+use crate::throttle::{BYTES_PER_KEY, pause_ms};
 
 /// Enough to hide a round trip between regions.
 pub(super) const IN_FLIGHT: usize = 3;
@@ -15,8 +15,6 @@ pub(super) const IN_FLIGHT: usize = 3;
 const DISTANCE_MS: u64 = 20;
 /// The fastest of so many commits is taken to have met no queue.
 const SAMPLES: usize = 32;
-/// So many bytes of wide rows count as a key.
-const BYTES_PER_KEY: usize = 256;
 
 /// The next commit of a fold.
 #[derive(Debug, PartialEq, Eq)]

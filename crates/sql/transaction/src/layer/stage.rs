@@ -12,6 +12,7 @@ use super::{Layer, PART_BYTES, block_keys, encode_info, page_key};
 use crate::block::{BlockInfo, BlockWriter, Version};
 use crate::lease::{Lease, check_mark};
 use crate::pipeline::{Pipeline, persist, write};
+use crate::throttle::{BYTES_PER_KEY, Throttle};
 use crate::workspace::{Growth, is_row_key};
 use crate::{CHUNK_BYTES, Transactions, Workspace};
 
@@ -29,6 +30,7 @@ pub(crate) struct Stager {
     chunk: Vec<KeyValue>,
     chunk_bytes: usize,
     pipeline: Pipeline,
+    throttle: Throttle,
     /// Whether the transaction only deletes.
     is_deletion: bool,
 }
@@ -58,6 +60,7 @@ impl Stager {
             chunk: Vec::new(),
             chunk_bytes: 0,
             pipeline: Pipeline::new(shared.store().clone(), IN_FLIGHT),
+            throttle: Throttle::new(shared),
             shared: shared.clone(),
         })
     }
@@ -124,6 +127,13 @@ impl Stager {
     }
 
     async fn send(&mut self) -> SqlResult<()> {
+        // At full speed, blocks fill the write buffers of storage, and then all reads wait.
+        if self.throttle.gives_way(&self.shared) {
+            self.pipeline.finish().await?;
+            self.throttle
+                .pause(&self.shared, self.chunk_bytes / BYTES_PER_KEY)
+                .await;
+        }
         self.pipeline.make_room().await?;
         let (chunk, store, lease) = (
             std::mem::take(&mut self.chunk),

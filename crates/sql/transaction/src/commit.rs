@@ -79,7 +79,7 @@ pub struct CommitSettings {
     pub is_patient: bool,
     /// A wait for another transaction fails with 55P03 after this time; 0: never.
     pub lock_timeout_ms: u64,
-    /// It holds locks for which writers may wait. Only then does that time end a wait for a fold.
+    /// That time also ends a wait for a fold, because writers may be waiting for its locks.
     pub stops_writers: bool,
     /// Set from when the transaction may be committed. Until then, the commit can be cancelled.
     pub is_committing: Option<Arc<AtomicBool>>,

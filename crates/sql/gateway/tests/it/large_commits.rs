@@ -266,7 +266,7 @@ async fn large_statements_get_through_on_a_busy_table() {
 }
 
 /// Inserts 1,000 rows beside another writer, so that the commit leaves its fold behind.
-async fn leave_fold(a: &Client, b: &Client) {
+async fn leave_fold(cluster: &Cluster, a: &Client, b: &Client) {
     rows(
         a,
         "BEGIN; INSERT INTO t SELECT g, g, 1 FROM generate_series(201, 1200) g",
@@ -274,12 +274,14 @@ async fn leave_fold(a: &Client, b: &Client) {
     .await;
     rows(b, "UPDATE t SET n = 2 WHERE id = 1").await;
     rows(a, "COMMIT").await;
+    let layers = cluster.servers[0].store().get(Key(keys::layers())).await.unwrap();
+    assert!(!meridian_sql::transaction::has_no_layers(layers.as_ref()));
 }
 
 #[tokio::test]
 async fn analyze_counts_the_rows_of_a_layer() {
-    let (_cluster, a, b) = Cluster::open("").await;
-    leave_fold(&a, &b).await;
+    let (cluster, a, b) = Cluster::open("").await;
+    leave_fold(&cluster, &a, &b).await;
     rows(&a, "ANALYZE t").await;
     assert_eq!(
         rows(&a, "SELECT reltuples FROM pg_class WHERE relname = 't'").await,
@@ -291,7 +293,7 @@ async fn analyze_counts_the_rows_of_a_layer() {
 async fn lock_timeout_does_not_fail_a_schema_change_on_the_fold_of_its_backfill() {
     for parameters in ["", READ_COMMITTED] {
         let (cluster, a, b) = Cluster::open(parameters).await;
-        leave_fold(&a, &b).await;
+        leave_fold(&cluster, &a, &b).await;
         rows(&a, "SET lock_timeout = 20; ALTER TABLE t ALTER n SET NOT NULL").await;
         assert_eq!(rows(&b, SUMS).await, ["1200|1201"]);
         cluster.assert_clean().await;

@@ -187,7 +187,8 @@ impl EngineSession {
             touches_fences: open.changes_publications(),
             is_patient: waiting.wait == LockWait::Patiently,
             lock_timeout_ms: waiting.timeout_ms,
-            stops_writers: open.scope.held.stops_writers(),
+            stops_writers: waiting.timeout_ms > 0
+                && (open.scope.held.stops_writers() || !is_cautious && open.needs_commit_locks()),
             is_committing: Some(self.is_committing.clone()),
         });
         let lane = self

@@ -267,7 +267,7 @@ impl Commit {
         // In older cluster versions, a fold never pauses, and no writer passes it.
         let fold = if Feature::LargeData.is_enabled(&*self.snapshot.txn) {
             self.waits.admit_writers_during_fold().await;
-            if !self.settings.stops_writers {
+            if !self.settings.stops_writers && !self.waits.has_all_rows {
                 timeout_ms = 0;
             }
             Fold::awaited(shared, layer)
@@ -288,8 +288,9 @@ impl Commit {
     }
 
     /// The transaction is committed. The client waits for the fold all the same, so that its next
-    /// transaction meets no layer. It leaves a slow fold behind, with two exceptions. Beside another
-    /// layer, the wait is backpressure. And a `lock_timeout` could fail its next commit on this fold.
+    /// transaction meets no layer. It leaves a slow fold behind, with two exceptions. Beside
+    /// another layer, the wait is backpressure. And with a `lock_timeout`, its next commit could
+    /// fail on this fold.
     pub(super) async fn fold_own(&self) {
         if let Some(staged) = &self.partitioned.staged {
             let fold = Fold::of(&self.workspace.shared, &staged.layer);

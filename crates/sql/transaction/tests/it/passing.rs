@@ -7,7 +7,10 @@ use futures::poll;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Store, Transaction, Validation};
 use meridian_sql_ir::temp::TempSpace;
-use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_layers, listed_layers};
+use meridian_sql_transaction::{
+    CommitPhase, CommitSettings, Transactions, Workspace, has_no_layers, listed_layers,
+};
+use meridian_sql_types::error::state;
 use meridian_types::{Key, Lock, LockMode};
 use tokio::task::yield_now;
 
@@ -168,6 +171,38 @@ async fn a_commit_leaves_only_a_slow_fold_behind() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(!is_listed(&store).await);
     assert_eq!(sum(&transactions_beside).await, sum(&transactions).await + 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_with_a_lock_timeout_awaits_its_slow_fold() {
+    let (store, transactions) = current_cluster();
+    let txn = even_rows(&store, 200).await;
+    small(&transactions, 5).await.commit().await.unwrap();
+    txn.begin_commit(CommitSettings {
+        lock_timeout_ms: 1,
+        ..CommitSettings::default()
+    });
+    txn.commit().await.unwrap();
+    assert_eq!((sum(&transactions).await, is_listed(&store).await), (300, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_timeout_ends_the_wait_for_a_fold_only_if_the_waiter_stops_writers() {
+    for stops_writers in [false, true] {
+        let (store, transactions) = current_cluster();
+        publish(&store, 20).await;
+        let txn = begin(&transactions).await;
+        txn.put(keys::table_version(7), number(0)).await.unwrap();
+        txn.begin_commit(CommitSettings {
+            lock_timeout_ms: 1,
+            stops_writers,
+            ..CommitSettings::default()
+        });
+        // The fold backs off after each of these.
+        store.state().faults.extend([Some(Fault::Aborted); 8]);
+        let code = txn.commit().await.err().map(|error| error.code);
+        assert_eq!(code, stops_writers.then_some(state::LOCK_NOT_AVAILABLE));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -81,6 +81,8 @@ pub struct CommitSettings {
     pub lock_timeout_ms: u64,
     /// That time also ends a wait for a fold, because writers may be waiting for its locks.
     pub stops_writers: bool,
+    /// One of these locks excludes all writers of a table, so its staging does not pause.
+    pub locks_table: bool,
     /// Set from when the transaction may be committed. Until then, the commit can be cancelled.
     pub is_committing: Option<Arc<AtomicBool>>,
 }
@@ -165,9 +167,9 @@ impl Submission {
     }
 
     /// A cautious commit was refused, and this locker has taken its locks since.
-    pub fn end_caution(&mut self, locker: Option<Arc<dyn Locker>>) {
+    pub fn end_caution(&mut self, locker: Option<Arc<dyn Locker>>, stops_writers: bool) {
         if let Some(commit) = &mut self.0 {
-            (commit.settings.is_cautious, commit.settings.stops_writers) = (false, true);
+            (commit.settings.is_cautious, commit.settings.stops_writers) = (false, stops_writers);
             commit.options.locker = locker;
         }
     }

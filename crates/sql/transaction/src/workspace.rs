@@ -440,6 +440,12 @@ impl Workspace {
         state.checks.statement = LAST;
     }
 
+    /// With the locks of its commit, the attempt [stops writers](CommitSettings::stops_writers).
+    pub fn note_stopped_writers(&self, locks_table: bool) {
+        let settings = &mut self.state().settings;
+        (settings.stops_writers, settings.locks_table) = (true, locks_table);
+    }
+
     /// Sets the following writes and checks apart from the earlier ones, and returns their first
     /// epoch.
     pub fn begin_statement(&self) -> u64 {

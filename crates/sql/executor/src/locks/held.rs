@@ -284,6 +284,13 @@ impl HeldLocks {
         state.held.keys().any(stops) || state.bulk.iter().any(|bulk| bulk.count > 0)
     }
 
+    /// Whether it holds a table in such a mode.
+    pub fn locks_table(&self) -> bool {
+        let is_table = |key: &Bytes| keys::storage(key).is_some_and(|at| *key == keys::table_version(at));
+        let state = self.state.lock();
+        (state.held.keys()).any(|lock| lock.mode.excludes_checks() && is_table(&lock.key.0))
+    }
+
     /// The keys of its advisory locks.
     pub fn advisory_keys(&self) -> Vec<Bytes> {
         let state = self.state.lock();

@@ -129,9 +129,9 @@ impl EngineSession {
             Err(error) if error.is_refusal() => {
                 if std::mem::take(&mut attempt.is_cautious) {
                     Box::pin(open.take_commit_locks(&self.context)).await?;
-                    attempt
-                        .submission
-                        .end_caution(open.scope.held.commit_options().locker);
+                    let held = &open.scope.held;
+                    let locker = held.commit_options().locker;
+                    attempt.submission.end_caution(locker, held.stops_writers());
                 }
                 *kept = Some(attempt);
                 Ok(Some(error))
@@ -187,9 +187,8 @@ impl EngineSession {
             touches_fences: open.changes_publications(),
             is_patient: waiting.wait == LockWait::Patiently,
             lock_timeout_ms: waiting.timeout_ms,
-            stops_writers: waiting.timeout_ms > 0
-                && (open.scope.held.stops_writers() || !is_cautious && open.needs_commit_locks()),
             is_committing: Some(self.is_committing.clone()),
+            ..CommitSettings::default()
         });
         let lane = self
             .engine
@@ -295,6 +294,10 @@ impl Engine {
         }
         if !is_cautious && open.needs_commit_locks() {
             Box::pin(open.take_commit_locks(context)).await?;
+        }
+        let held = &open.scope.held;
+        if held.stops_writers() {
+            open.workspace.note_stopped_writers(held.locks_table());
         }
         open.enforce_locks(is_block, context).await?;
         if open.catalog.version != open.before.version {

@@ -206,6 +206,27 @@ async fn lock_timeout_ends_the_wait_for_a_fold_only_if_the_waiter_stops_writers(
 }
 
 #[tokio::test(start_paused = true)]
+async fn lock_timeout_ends_the_wait_for_a_fold_once_the_commit_has_locked_all_its_rows() {
+    let (store, transactions) = current_cluster();
+    store.state().has_lockers = true;
+    store.state().fails_listings = true;
+    let txn = begin(&transactions).await;
+    fill(&*txn, 7, 100..120, 3).await;
+    txn.begin_commit(CommitSettings {
+        lock_timeout_ms: 1,
+        ..CommitSettings::default()
+    });
+    let mut commit = txn.commit();
+    while store.state().row_locks == 0 {
+        assert!(poll!(&mut commit).is_pending());
+        yield_now().await;
+    }
+    publish(&store, 20).await;
+    store.state().faults.extend([Some(Fault::Aborted); 8]);
+    assert_eq!(commit.await.unwrap_err().code, state::LOCK_NOT_AVAILABLE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_commit_awaits_its_slow_fold_if_another_table_has_a_layer() {
     let (store, transactions) = current_cluster();
     let other = begin(&transactions).await;

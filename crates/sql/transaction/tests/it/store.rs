@@ -15,7 +15,9 @@ use meridian_sql_ir::store::{
 };
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{ClusterVersion, Grant, Lock, LockMode, LockOutcome, LockRequest, LockerId, Write};
+use meridian_types::{
+    ClusterVersion, Grant, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockerId, Timestamp, Write,
+};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::task::yield_now;
 
@@ -54,6 +56,12 @@ pub struct State {
     pub has_ordered_layers: bool,
     /// So many of the next upgrades of fences end in a deadlock.
     pub fence_deadlocks: usize,
+    pub has_lockers: bool,
+    /// A large commit then locks all its rows.
+    pub fails_listings: bool,
+    pub row_locks: usize,
+    /// How many sleeps were shorter than a millisecond, like the pauses before tiny chunks.
+    pub pauses: usize,
 }
 
 impl State {
@@ -108,7 +116,13 @@ impl Store for TestStore {
     }
 
     fn locker(&self, _: LockerId) -> Option<Arc<dyn Locker>> {
-        (self.state().fence_deadlocks > 0).then(|| Arc::new(self.clone()) as _)
+        let state = self.state();
+        (state.has_lockers || state.fence_deadlocks > 0).then(|| Arc::new(self.clone()) as _)
+    }
+
+    fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
+        let listed = (!self.state().fails_listings).then(Vec::new);
+        ready(listed.ok_or_else(|| Refusal::LocksUnavailable.error())).boxed()
     }
 
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
@@ -116,6 +130,7 @@ impl Store for TestStore {
     }
 
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        self.state().pauses += usize::from(millis == 0);
         tokio::time::sleep(Duration::from_millis(millis)).boxed()
     }
 }
@@ -123,12 +138,24 @@ impl Store for TestStore {
 /// Its locks exclude nobody.
 impl Locker for TestStore {
     fn lock(&self, request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>> {
-        let deadlocks = &mut self.state().fence_deadlocks;
+        let state = &mut *self.state();
+        let deadlocks = &mut state.fence_deadlocks;
         if *deadlocks > 0 && request.locks[0].mode == LockMode::AccessExclusive {
             *deadlocks -= 1;
             return ready(Ok(LockOutcome::Deadlock { cycle: vec![1, 2] })).boxed();
         }
-        ready(Ok(LockOutcome::Granted(Grant::default()))).boxed()
+        state.row_locks += usize::from(request.locks[0].mode >= LockMode::ForKeyShare);
+        let is_watched = |key: &Bytes| request.watched.iter().any(|range| range.contains(key));
+        let watched = state.versions.iter().filter(|(key, _)| is_watched(key));
+        let newest = watched
+            .flat_map(|(_, versions)| versions)
+            .map(|(at, _)| *at)
+            .max();
+        let grant = Grant {
+            newest: Timestamp(newest.unwrap_or_default()),
+            ..Grant::default()
+        };
+        ready(Ok(LockOutcome::Granted(grant))).boxed()
     }
 
     fn lock_reporting<'a>(

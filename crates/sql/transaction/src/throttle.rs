@@ -1,7 +1,10 @@
 //! Lets the bulk work of a process give way to its clients: layers and index builds.
 
+mod staging;
+
 use std::sync::atomic::Ordering::Relaxed;
 
+pub(crate) use self::staging::Staging;
 use crate::Transactions;
 
 /// After each commit of a client, so many commits of the work give way.

@@ -20,9 +20,10 @@ use super::partition::PartitionedWrites;
 use super::{CommitPhase, validation};
 use crate::lease::Lease;
 use crate::overlay::Writes;
-use crate::pipeline::{Pipeline, persist, write};
+use crate::pipeline::{persist, write};
+use crate::throttle::Staging;
 use crate::workspace::{Size, is_row_key};
-use crate::{CHUNK_BYTES, Span, Throttle, Workspace, successor};
+use crate::{CHUNK_BYTES, Span, Workspace, successor};
 
 /// A lease costs a commit, so its keys must exceed this fraction of what a commit takes.
 const LEAST_FRACTION: usize = 16;
@@ -88,6 +89,12 @@ pub(crate) struct Unpublished {
 }
 
 impl Unpublished {
+    /// Whether its own chunks may have stored any key of this table.
+    pub(crate) fn has_lease_in(&self, storage: u32) -> bool {
+        let next = self.leased.range(Target { storage, index: None }..).next();
+        next.is_some_and(|(target, _)| target.storage == storage)
+    }
+
     /// Whether one of its own chunks may have stored this key.
     pub(crate) fn is_leased(&self, key: &[u8]) -> bool {
         keys::storage(key)
@@ -252,29 +259,24 @@ impl Workspace {
 
     async fn store_chunks(&self, target: Target, lease: &Arc<Lease>, done: &AtomicU64) -> SqlResult<()> {
         let (store, mut writes) = (self.shared.store(), self.writes_within(&target.span()));
-        let mut pipeline = Pipeline::new(store.clone(), IN_FLIGHT);
-        let mut throttle = Throttle::new(&self.shared);
+        let mut staging = Staging::new(self, target.storage, IN_FLIGHT);
         while let Some(chunk) = self.next_chunk(&mut writes).await? {
-            if throttle.gives_way(&self.shared) {
-                pipeline.finish().await?;
-                throttle.pause(&self.shared, chunk.len()).await;
-            }
-            pipeline.make_room().await?;
-            done.fetch_add(chunk.len() as u64, Relaxed);
-            let (store, lease) = (store.clone(), lease.clone());
-            pipeline.start(async move {
+            let (store, lease, count) = (store.clone(), lease.clone(), chunk.len());
+            let commit = async move {
                 let (chunk, lease) = (&chunk, &lease);
                 let work = |txn: Arc<dyn Transaction>| async move {
                     // A chunk must not land after its lease, when the id may be another index's.
                     let mark = txn.get(vec![lease.mark.clone()], true).await?.pop();
                     lease.check(mark.flatten().as_ref())?;
                     ignore_locks(&*txn, lease.mark.len())?;
-                    Ok(((), chunk.clone()))
+                    Ok((validation(&*txn)?.snapshot(), chunk.clone()))
                 };
                 persist(&*store, work).await
-            });
+            };
+            staging.start(count, commit).await?;
+            done.fetch_add(count as u64, Relaxed);
         }
-        pipeline.finish().await
+        staging.finish().await
     }
 
     /// It has no deletions, because the store has no key of a target that was free.

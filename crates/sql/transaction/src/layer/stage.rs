@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{CommitOptions, KeyValue, Transaction};
+use meridian_sql_ir::store::{CommitOptions, KeyValue, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 
 use super::{Layer, PART_BYTES, block_keys, encode_info, page_key};
 use crate::block::{BlockInfo, BlockWriter, Version};
 use crate::lease::{Lease, check_mark};
-use crate::pipeline::{Pipeline, persist, write};
-use crate::throttle::{BYTES_PER_KEY, Throttle};
+use crate::pipeline::{persist, write};
+use crate::throttle::{BYTES_PER_KEY, Staging};
 use crate::workspace::{Growth, is_row_key};
 use crate::{CHUNK_BYTES, Transactions, Workspace};
 
@@ -29,8 +29,7 @@ pub(crate) struct Stager {
     /// The writes of the next commit.
     chunk: Vec<KeyValue>,
     chunk_bytes: usize,
-    pipeline: Pipeline,
-    throttle: Throttle,
+    staging: Staging,
     /// Whether the transaction only deletes.
     is_deletion: bool,
 }
@@ -50,17 +49,17 @@ impl Stager {
     pub(crate) async fn new(workspace: &Workspace) -> SqlResult<Self> {
         let shared = &workspace.shared;
         let is_deletion = workspace.state().sizes.growth() < Growth::Data;
+        let lease = Lease::take(shared, true).await?;
         Ok(Self {
             is_deletion,
-            lease: Lease::take(shared, true).await?,
             writer: BlockWriter::new(false, shared.resources.thresholds.chunk_keys()),
             blocks: 0,
             page: Vec::new(),
             pages: 0,
             chunk: Vec::new(),
             chunk_bytes: 0,
-            pipeline: Pipeline::new(shared.store().clone(), IN_FLIGHT),
-            throttle: Throttle::new(shared),
+            staging: Staging::new(workspace, lease.number, IN_FLIGHT),
+            lease,
             shared: shared.clone(),
         })
     }
@@ -94,7 +93,7 @@ impl Stager {
         if !self.chunk.is_empty() {
             self.send().await?;
         }
-        self.pipeline.finish().await?;
+        self.staging.finish().await?;
         Ok(self.lease)
     }
 
@@ -127,22 +126,14 @@ impl Stager {
     }
 
     async fn send(&mut self) -> SqlResult<()> {
-        // At full speed, blocks fill the write buffers of storage, and then all reads wait.
-        if self.throttle.gives_way(&self.shared) {
-            self.pipeline.finish().await?;
-            self.throttle
-                .pause(&self.shared, self.chunk_bytes / BYTES_PER_KEY)
-                .await;
-        }
-        self.pipeline.make_room().await?;
         let (chunk, store, lease) = (
             std::mem::take(&mut self.chunk),
             self.shared.store().clone(),
             self.lease.clone(),
         );
-        self.chunk_bytes = 0;
+        let weight = std::mem::take(&mut self.chunk_bytes) / BYTES_PER_KEY;
         let is_deletion = self.is_deletion;
-        self.pipeline.start(async move {
+        let commit = async move {
             let (chunk, lease) = (&chunk, &lease);
             let work = |txn: Arc<dyn Transaction>| async move {
                 // The read also waits for a storage node that lags.
@@ -155,11 +146,12 @@ impl Stager {
                     });
                 }
                 let put = |(key, value): &KeyValue| write(key.clone(), Some(value.clone()));
-                Ok(((), chunk.iter().map(put).collect()))
+                let snapshot = txn.validation().and_then(Validation::snapshot);
+                Ok((snapshot, chunk.iter().map(put).collect()))
             };
             persist(&*store, work).await
-        });
-        Ok(())
+        };
+        self.staging.start(weight, commit).await
     }
 
     /// Returns when everything is known to be committed. `tables`: those of its keys, ascending.
@@ -169,7 +161,7 @@ impl Stager {
         }
         self.end_page();
         self.send().await?;
-        self.pipeline.finish().await?;
+        self.staging.finish().await?;
         let (number, pages) = (self.lease.number, self.pages);
         Ok((
             Layer {

@@ -17,7 +17,7 @@ use crate::{begin, cluster, fill, number, row, values};
 const NEW: u32 = 20_000;
 
 /// A transaction that has filled the new table, and is about to commit.
-async fn filled(version: u32, rows: u16) -> (TestStore, Arc<Transactions>, Arc<Workspace>) {
+pub async fn filled(version: u32, rows: u16) -> (TestStore, Arc<Transactions>, Arc<Workspace>) {
     let (store, transactions) = cluster();
     store.state().has_large_data = version >= 14;
     store.state().has_ordered_layers = version >= 15;

@@ -1,7 +1,22 @@
 //! Several databases in one cluster.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_client::Key;
+use meridian_sql::catalog::{Database, keys};
+use meridian_sql::engine::Engines;
+use meridian_sql::store::{Begin, Store, Transaction};
+use meridian_sql::transaction::has_no_layers;
+use meridian_sql::{SqlError, SqlResult};
+use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
 
+use crate::builds::run;
+use crate::builds::sorted::sorting_engine;
+use crate::embedded::overwrite;
 use crate::server::{Server, code, error, rows};
 
 #[tokio::test]
@@ -221,20 +236,82 @@ async fn many_rows_and_entries_stay_in_their_database() {
     }
 }
 
+/// Folds no layer of a database, and never sleeps. A write there overtakes so many transactions, as
+/// the commits of a long fold would.
+#[derive(Clone)]
+struct LongFold {
+    client: meridian_client::Client,
+    store: Arc<ClientStore>,
+    /// The key of the database's list of layers.
+    list: Key,
+    remaining: Arc<AtomicUsize>,
+}
+
+impl LongFold {
+    async fn layers(&self) -> Option<Bytes> {
+        let list = self.client.get(self.list.clone()).await.unwrap();
+        list.filter(|list| !has_no_layers(Some(list)))
+    }
+}
+
+impl Store for LongFold {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        Box::pin(async move {
+            let txn = self.store.begin(begin).await?;
+            if !begin.read_only && self.remaining.load(Relaxed) > 0 {
+                self.remaining.fetch_sub(1, Relaxed);
+                let list = txn.get(vec![self.list.0.clone()], false).await?.remove(0);
+                overwrite(&self.client, &self.list, &list.unwrap()).await;
+            }
+            Ok(txn)
+        })
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        let this = self.clone();
+        self.store.spawn(Box::pin(async move {
+            match this.layers().await {
+                Some(_) => Err(SqlError::internal("this process folds no layer")),
+                None => work.await,
+            }
+        }))
+    }
+}
+
 #[tokio::test]
 async fn a_database_is_dropped_while_a_large_commit_is_being_folded() {
-    let server = Server::open().await;
+    let (plain, _) = Server::with_engine(Default::default()).await;
+    rows(&plain.connect().await, "CREATE DATABASE shop").await;
+    let store = Arc::new(ClientStore::new(plain.store()));
+    let reader = store.begin(Begin::only_reading()).await.unwrap();
+    let shop = Database::named(&*reader, "shop", false).await.unwrap().unwrap();
+    let fold = LongFold {
+        client: plain.store(),
+        store,
+        list: Key(keys::outer(shop.number, &keys::layers())),
+        remaining: Arc::default(),
+    };
+    let engine = sorting_engine(fold.clone(), 0);
+    let engines = Engines::new(engine.clone());
+    let mut loader = engines
+        .find("shop", "me")
+        .await
+        .unwrap()
+        .session("me", &[])
+        .unwrap();
+    for text in [
+        "CREATE TABLE t (id int PRIMARY KEY)",
+        "INSERT INTO t SELECT generate_series(1, 100)",
+    ] {
+        run(&mut loader, text).await.unwrap();
+    }
+    let server = Server::of_engine(plain.cluster.clone(), engine).await;
     let first = server.connect().await;
-    rows(&first, "CREATE DATABASE shop").await;
-    let loader = server.try_connect("shop").await.unwrap();
-    let writer = server.try_connect("shop").await.unwrap();
-    rows(&loader, "CREATE TABLE t (id int PRIMARY KEY, v text)").await;
-    let load = "BEGIN; INSERT INTO t SELECT g, repeat('x', 500) FROM generate_series(1, 30000) g";
-    rows(&loader, load).await;
-    // Beside another writer, the commit leaves its fold behind.
-    rows(&writer, "INSERT INTO t VALUES (0, '')").await;
-    rows(&loader, "COMMIT").await;
+    assert!(fold.layers().await.is_some());
+    // Without a layer, it gives up after 100.
+    fold.remaining.store(105, Relaxed);
     rows(&first, "DROP DATABASE shop").await;
+    assert_eq!(fold.remaining.load(Relaxed), 0);
     assert_eq!(
         rows(&first, "SELECT datname FROM pg_database").await,
         ["meridian"]

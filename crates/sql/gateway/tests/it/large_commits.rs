@@ -4,6 +4,7 @@ mod unpublished;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,14 +17,15 @@ use meridian_sql::engine::{Engine, Options};
 use meridian_sql::execute::TempSpace;
 use meridian_sql::roles::SharedDirectory;
 use meridian_sql::store::{Begin, Found, Locker, Store, Transaction};
-use meridian_sql::transaction::Thresholds;
+use meridian_sql::transaction::{Thresholds, listed_layers};
 use meridian_sql_gateway::ClientStore;
 use meridian_sql_types::memory::{Budget, Held};
-use meridian_types::{LockEntry, LockMode, LockerId};
+use meridian_types::{Lock, LockEntry, LockMode, LockRequest, LockWait, LockerId};
 use tokio::sync::{Mutex, Notify};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use crate::builds::sorted::{NoFolds, has_layer, sorting_engine};
 use crate::embedded::{Embedded, Layout};
 use crate::nodes::answer;
 use crate::server::{Server, code, error, rows};
@@ -39,6 +41,8 @@ struct Listings {
     gate: Mutex<()>,
     /// No task starts while this is locked, and so no fold.
     tasks: Mutex<()>,
+    /// Counts the pauses before chunks, which are too small for a whole millisecond.
+    pauses: AtomicUsize,
 }
 
 struct PausingStore(ClientStore, Arc<Listings>);
@@ -74,6 +78,7 @@ impl Store for PausingStore {
     }
 
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        self.1.pauses.fetch_add(usize::from(millis == 0), Relaxed);
         self.0.sleep(millis)
     }
 }
@@ -139,6 +144,38 @@ impl Cluster {
             a,
             b,
         )
+    }
+
+    /// A session on a further node, whose commits of over 80 keys leave their layers unfolded.
+    async fn connect_without_folds(&mut self, parameters: &str) -> Client {
+        let cluster = self.servers[0].cluster.clone();
+        let engine = sorting_engine(NoFolds(Arc::new(ClientStore::new(cluster.store()))), 0);
+        let server = Server::of_engine(cluster, engine).await;
+        let client = server.connect_with(parameters).await;
+        self.servers.push(server);
+        client
+    }
+
+    /// No commit can fold the only layer as a whole while the returned locker has its lock.
+    async fn stall_awaited_fold(&self) -> Arc<dyn Locker> {
+        let client = self.servers[1].store();
+        let list = client.get(Key(keys::layers())).await.unwrap();
+        let (number, _) = listed_layers(list.as_ref()).unwrap()[0];
+        let request = LockRequest {
+            locks: vec![Lock {
+                key: Key(keys::table_version(number)),
+                mode: LockMode::Exclusive,
+            }],
+            watched: Vec::new(),
+            wait: LockWait::Patiently,
+            is_firm: true,
+        };
+        let (session, scope) = (1, 0);
+        let locker = ClientStore::new(client)
+            .locker(LockerId { session, scope })
+            .unwrap();
+        locker.lock(request).await.unwrap();
+        locker
     }
 
     /// Indexes match their tables, and no block or abandoned row is left.
@@ -301,21 +338,74 @@ async fn lock_timeout_does_not_fail_a_schema_change_on_the_fold_of_its_backfill(
 }
 
 #[tokio::test]
+async fn lock_timeout_ends_the_wait_of_a_commit_for_a_fold_only_if_its_locks_stop_writers() {
+    let (mut cluster, _, b) = Cluster::open("").await;
+    let loader = cluster.connect_without_folds("").await;
+    let observer = ClientStore::new(cluster.servers[1].store());
+    let cases = [
+        (
+            "SELECT pg_advisory_xact_lock(1); UPDATE t SET n = 2 WHERE id <= 30",
+            "",
+        ),
+        (
+            "SELECT pg_advisory_xact_lock(1); ALTER TABLE t ADD more int",
+            "error 55P03",
+        ),
+        // This commit is cautious, and locks only after a refusal.
+        ("ALTER TABLE t ADD more int", "error 55P03"),
+    ];
+    for (round, (statements, expected)) in (1..).zip(cases) {
+        rows(&b, &format!("BEGIN; {statements}; SET LOCAL lock_timeout = 1")).await;
+        let load = format!("INSERT INTO t SELECT {round}000 + generate_series(1, 100)");
+        rows(&loader, &load).await;
+        let fold = cluster.stall_awaited_fold().await;
+        let resume = async {
+            await_waiters(&observer, 1).await;
+            // Longer than the timeout. If that is to end the wait, this only ends a failed test.
+            let millis = if expected.is_empty() { 20 } else { 30_000 };
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+            fold.unlock_all().await;
+            std::future::pending().await
+        };
+        let found = tokio::select! { found = answer(&b, "COMMIT") => found, never = resume => never };
+        assert_eq!(found, expected, "{statements}");
+        fold.unlock_all().await;
+        cluster.engine.fold_layers().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn staging_does_not_pause_under_a_table_lock() {
+    let (cluster, a, b) = Cluster::open("").await;
+    rows(&a, "CREATE TABLE other ()").await;
+    rows(
+        &a,
+        "BEGIN; LOCK other IN SHARE MODE; UPDATE t SET n = 2 WHERE id > 100",
+    )
+    .await;
+    rows(&b, "UPDATE t SET n = 2 WHERE id = 1").await;
+    cluster.listings.pauses.store(0, Relaxed);
+    rows(&a, "COMMIT").await;
+    assert_eq!(cluster.listings.pauses.load(Relaxed), 0);
+}
+
+#[tokio::test]
 async fn a_deletion_that_has_waited_for_a_large_commit_cascades_to_its_rows() {
-    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    let (mut cluster, _, b) = Cluster::open(READ_COMMITTED).await;
+    let a = cluster.connect_without_folds(READ_COMMITTED).await;
     let observer = cluster.servers[1].connect_with("").await;
     let child = "CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES t ON DELETE CASCADE);
         CREATE INDEX ON child (parent)";
     rows(&a, child).await;
-    let insert = "BEGIN; INSERT INTO child SELECT g, 1 + g / 1000 FROM generate_series(1, 1000) g";
+    let insert = "BEGIN; INSERT INTO child SELECT g, 1 + g / 100 FROM generate_series(1, 100) g";
     rows(&a, insert).await;
-    rows(&observer, "INSERT INTO child VALUES (0, 3)").await;
     let commit = async {
         eventually(&observer, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;
         rows(&a, "COMMIT").await
     };
     join(rows(&b, "BEGIN; DELETE FROM t WHERE id = 2"), commit).await;
-    assert_eq!(rows(&b, "SELECT count(*) FROM child").await, ["1000"]);
+    assert!(has_layer(&ClientStore::new(cluster.servers[1].store())).await);
+    assert_eq!(rows(&b, "SELECT count(*) FROM child").await, ["99"]);
     rows(&b, "COMMIT").await;
     cluster.assert_clean().await;
 }

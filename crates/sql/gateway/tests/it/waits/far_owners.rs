@@ -1,7 +1,13 @@
 //! The locks that `b` does not await, because their owner is in another region. Its ROLLBACK
 //! TO rules out a replay.
 
+use std::sync::Arc;
+
+use meridian_sql_gateway::ClientStore;
+
 use super::script::Sessions;
+use crate::builds;
+use crate::builds::sorted::{NoFolds, sorting_engine};
 
 async fn run(script: &str) -> Sessions {
     let mut sessions = Sessions::with_far_owner().await;
@@ -204,6 +210,24 @@ async fn the_token_waits_for_the_locks_that_were_not_awaited() {
     }
     sessions.run("a: SELECT count(*) FROM item => 4").await;
     sessions.verify().await;
+}
+
+#[tokio::test]
+async fn the_token_finds_the_duplicate_that_a_holder_has_left_in_a_layer() {
+    let mut sessions = run("").await;
+    let store = NoFolds(Arc::new(ClientStore::new(sessions.cluster().store())));
+    // In 2100, so that the other nodes collect no staged block.
+    let engine = sorting_engine(store, 100 * 366 * 24 * 60);
+    let mut holder = engine.session("me", &[]).unwrap();
+    for text in [
+        "SET meridian.read_committed = on",
+        "BEGIN; INSERT INTO item SELECT generate_series(1, 100)",
+    ] {
+        builds::run(&mut holder, text).await.unwrap();
+    }
+    sessions.run("b: BEGIN; INSERT INTO item DEFAULT VALUES").await;
+    builds::run(&mut holder, "COMMIT").await.unwrap();
+    sessions.run("b: SHOW meridian.commit_token => error 23505").await;
 }
 
 #[tokio::test]

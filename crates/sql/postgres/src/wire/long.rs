@@ -25,8 +25,7 @@ impl Parts {
 
     /// The next bytes for the socket.
     pub(crate) fn front(&mut self) -> Option<&[u8]> {
-        if let Part::Spelled(rest) = self.0.front_mut()? {
-            let piece = rest.take_piece();
+        if let Some(piece) = self.0.front_mut()?.take_piece() {
             if self.0.front()?.sent_bytes() == 0 {
                 self.0.pop_front();
             }
@@ -34,7 +33,7 @@ impl Parts {
         }
         match self.0.front()? {
             Part::Plain(bytes) => Some(&bytes[..]),
-            Part::Spelled(_) => None,
+            Part::Spelled(_) | Part::Printed(_) => None,
         }
     }
 

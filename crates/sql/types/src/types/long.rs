@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::binary::JSONB_VERSION;
 use super::text;
 use crate::charset::Charset;
-use crate::encoding::row::undecoded;
+use crate::encoding::row::undecoded::{self, Printing};
 use crate::interrupt::{self, tick};
 use crate::memory::Held;
 use crate::memory::size::UNCOPIED_BYTES;
@@ -17,6 +18,8 @@ use crate::{Context, Datum, Oid, SqlError, SqlResult};
 pub const PIECE_BYTES: usize = 32 << 10;
 /// The longest text for one byte of `bytea`: a backslash and three digits, each of them escaped.
 const MAX_SPELLING: usize = 8;
+/// From this stored size on, the text of jsonb is not kept. That takes a second pass.
+const PRINTED_BYTES: usize = 1 << 20;
 
 /// Takes the pieces of a value.
 pub(crate) type Put<'a, T> = &'a mut dyn FnMut(&T) -> SqlResult<()>;
@@ -30,6 +33,8 @@ pub enum Part {
     Plain(Bytes),
     /// A `bytea`, which becomes text only while it is sent.
     Spelled(Box<Spelled>),
+    /// The same for stored jsonb.
+    Printed(Box<Printed>),
 }
 
 impl Part {
@@ -38,7 +43,48 @@ impl Part {
         match self {
             Self::Plain(bytes) => bytes.len(),
             Self::Spelled(spelled) => spelled.sent_bytes,
+            Self::Printed(printed) => printed.sent_bytes,
         }
+    }
+
+    /// Makes the next bytes for the client. `None`: the part is plain.
+    pub fn take_piece(&mut self) -> Option<Bytes> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Spelled(spelled) => Some(spelled.take_piece()),
+            Self::Printed(printed) => Some(printed.take_piece()),
+        }
+    }
+}
+
+/// Stored jsonb, of whose text only one piece exists at a time.
+#[derive(Debug)]
+pub struct Printed {
+    stored: Arc<[u8]>,
+    printing: Printing,
+    sent_bytes: usize,
+}
+
+impl Printed {
+    /// Prints the value once, because a message begins with its length.
+    fn part(stored: &Arc<[u8]>, context: &Context) -> SqlResult<Part> {
+        let mut sent_bytes = 0;
+        undecoded::write_text(Oid::JSONB, stored, context, &mut |piece: &str| {
+            sent_bytes += piece.len();
+            Ok(())
+        })?;
+        Ok(Part::Printed(Box::new(Self {
+            stored: Arc::clone(stored),
+            printing: Printing::default(),
+            sent_bytes,
+        })))
+    }
+
+    fn take_piece(&mut self) -> Bytes {
+        // The first pass has found any damage, and a message cannot end halfway.
+        let piece = interrupt::hold(|| self.printing.piece(&self.stored)).unwrap_or_default();
+        self.sent_bytes -= piece.len();
+        piece.into()
     }
 }
 
@@ -82,7 +128,7 @@ impl Spelled {
     }
 
     /// Takes the text of the next bytes.
-    pub fn take_piece(&mut self) -> Bytes {
+    fn take_piece(&mut self) -> Bytes {
         let piece = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
         let (mut out, mut end) = (vec![0_u8; MAX_SPELLING * piece.len()], 0);
         for byte in &piece[..] {
@@ -105,7 +151,7 @@ pub enum Long<'a> {
     /// bytea
     Bytea(&'a Bytes),
     /// [Undecoded](undecoded) jsonb or an array.
-    Undecoded(Oid, &'a [u8]),
+    Undecoded(Oid, &'a Arc<[u8]>),
 }
 
 impl<'a> Long<'a> {
@@ -130,8 +176,21 @@ impl<'a> Long<'a> {
         }
     }
 
+    /// Its stored form, if it is jsonb that becomes text only while it is sent.
+    fn printed_late(self, charset: Charset) -> Option<&'a Arc<[u8]>> {
+        match self {
+            Self::Undecoded(Oid::JSONB, stored) if stored.len() >= PRINTED_BYTES && charset.is_plain() => {
+                Some(stored)
+            }
+            _ => None,
+        }
+    }
+
     /// Its text form.
     pub fn text(self, charset: Charset, context: &Context, held: Held) -> SqlResult<Vec<Part>> {
+        if let Some(stored) = self.printed_late(charset) {
+            return Ok(vec![Printed::part(stored, context)?]);
+        }
         if let Self::Text(text) = self
             && (charset.is_plain() || text.is_ascii())
         {
@@ -166,6 +225,10 @@ impl<'a> Long<'a> {
 
     /// Its binary form.
     pub fn binary(self, charset: Charset, context: &Context, held: Held) -> SqlResult<Vec<Part>> {
+        if let Some(stored) = self.printed_late(charset) {
+            let version = Part::Plain(Bytes::from_static(&[JSONB_VERSION]));
+            return Ok(vec![version, Printed::part(stored, context)?]);
+        }
         match self {
             Self::Text(_) => self.text(charset, context, held),
             Self::Bytea(bytes) => Ok(vec![Part::Plain(bytes.clone())]),
@@ -284,11 +347,11 @@ mod tests {
         for part in parts.unwrap() {
             match part {
                 Part::Plain(bytes) => all.extend_from_slice(&bytes),
-                Part::Spelled(mut spelled) => {
-                    while !spelled.rest.is_empty() {
-                        all.extend_from_slice(&spelled.take_piece());
+                mut later => {
+                    while later.sent_bytes() > 0 {
+                        all.extend_from_slice(&later.take_piece().unwrap());
                     }
-                    assert_eq!(spelled.sent_bytes, 0);
+                    assert!(later.take_piece().unwrap().is_empty());
                 }
             }
         }
@@ -340,6 +403,19 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn the_text_of_large_jsonb_is_not_kept() {
+        let (context, long) = (Context::default(), "é\\\"€".repeat(30_000));
+        let items = r#"{"a": [1.50, null, {}, []], "b": "c"}, "#.repeat(50_000);
+        let shown = format!(r#"[{items}{{"{long}": "{long}"}}]"#);
+        let value = stored(&text::parse(&shown, Oid::JSONB.into(), &context).unwrap());
+        // It has no room for a text that is longer than the stored form.
+        let (long, memory) = (Long::of(&value).unwrap(), Memory::new(0));
+        assert!(joined(long.text(Charset::UTF8, &context, memory.hold())) == shown.as_bytes());
+        let binary = joined(long.binary(Charset::UTF8, &context, memory.hold()));
+        assert!(binary == [&[JSONB_VERSION], shown.as_bytes()].concat());
     }
 
     #[test]

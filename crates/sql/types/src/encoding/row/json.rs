@@ -3,13 +3,15 @@
 //! and for each pair the key, like a string, and the value).
 
 use super::integer::{append_unsigned, take_unsigned};
-use super::{append_bytes, append_decimal, append_part, take_decimal, take_fixed, take_part, take_text};
+use super::{
+    append_bytes, append_decimal, append_part, as_text, take_decimal, take_fixed, take_part, take_text,
+};
 use crate::SqlResult;
 use crate::encoding::corrupt;
 use crate::interrupt::tick;
 use crate::types::json::keys::Keys;
 use crate::types::json::write_escaped;
-use crate::types::long::{Printer, pieces};
+use crate::types::long::PIECE_BYTES;
 use crate::types::numeric::write_decimal;
 use crate::value::Json;
 
@@ -80,46 +82,117 @@ fn take_list<T>(
     Ok(list)
 }
 
-/// Takes a value, and prints it without building its tree.
-pub(super) fn print(bytes: &mut &[u8], out: &mut Printer<'_>) -> SqlResult<()> {
-    tick(8);
-    let [kind] = take_fixed(bytes)?;
-    if !matches!(kind, 5 | 6) {
-        return print_scalar(kind, bytes, out);
-    }
-    let is_object = kind == 6;
-    out.text.push(if is_object { '{' } else { '[' });
-    for at in 0..take_unsigned(bytes)? {
-        if at > 0 {
-            out.text.push_str(", ");
-        }
-        if is_object {
-            print_scalar(4, bytes, out)?;
-            out.text.push_str(": ");
-        }
-        print(bytes, out)?;
-    }
-    out.text.push(if is_object { '}' } else { ']' });
-    out.flush_if_full()
+/// Prints a stored value piece by piece, without building its tree.
+#[derive(Debug, Default)]
+pub(crate) struct Printing {
+    /// How many bytes of the value have been read.
+    position: usize,
+    /// The arrays and objects around that position, the innermost last.
+    open: Vec<Open>,
+    next: Next,
 }
 
-fn print_scalar(kind: u8, bytes: &mut &[u8], out: &mut Printer<'_>) -> SqlResult<()> {
-    match kind {
-        0 => out.text.push_str("null"),
-        1 => out.text.push_str("false"),
-        2 => out.text.push_str("true"),
-        3 => write_decimal(&take_decimal(take_part(bytes)?)?, &mut out.text),
-        4 => {
-            out.text.push('"');
-            for piece in pieces(take_text(bytes)?) {
-                write_escaped(piece, &mut out.text);
-                out.flush_if_full()?;
-            }
-            out.text.push('"');
+#[derive(Debug)]
+struct Open {
+    is_object: bool,
+    items_left: u64,
+}
+
+/// What is at the position of a [`Printing`].
+#[derive(Clone, Copy, Debug, Default)]
+enum Next {
+    #[default]
+    Value,
+    /// An element or a pair of the innermost container, or its end.
+    Item { is_first: bool },
+    /// The rest of a string or a key.
+    Text { bytes_left: u64, is_key: bool },
+}
+
+impl Printing {
+    /// The next piece of the text, which is empty at the end. Each call gets the whole value.
+    pub(crate) fn piece(&mut self, stored: &[u8]) -> SqlResult<String> {
+        let mut bytes = stored.get(self.position..).unwrap_or_default();
+        let mut out = String::with_capacity(bytes.len().min(2 * PIECE_BYTES));
+        while out.len() < PIECE_BYTES {
+            tick(4);
+            self.next = match self.next {
+                Next::Value => self.value(&mut bytes, &mut out)?,
+                Next::Item { .. } if self.open.is_empty() => break,
+                Next::Item { is_first } => self.item(is_first, &mut bytes, &mut out)?,
+                Next::Text { bytes_left, is_key } => print_text(bytes_left, is_key, &mut bytes, &mut out)?,
+            };
         }
-        _ => return Err(corrupt("the kind of a value in jsonb")),
+        self.position = stored.len() - bytes.len();
+        Ok(out)
     }
-    out.flush_if_full()
+
+    fn value(&mut self, bytes: &mut &[u8], out: &mut String) -> SqlResult<Next> {
+        let [kind] = take_fixed(bytes)?;
+        match kind {
+            0 => out.push_str("null"),
+            1 => out.push_str("false"),
+            2 => out.push_str("true"),
+            3 => write_decimal(&take_decimal(take_part(bytes)?)?, out),
+            4 => return begin_text(false, bytes, out),
+            5 | 6 => {
+                let (is_object, items_left) = (kind == 6, take_unsigned(bytes)?);
+                out.push(if is_object { '{' } else { '[' });
+                self.open.push(Open {
+                    is_object,
+                    items_left,
+                });
+                return Ok(Next::Item { is_first: true });
+            }
+            _ => return Err(corrupt("the kind of a value in jsonb")),
+        }
+        Ok(Next::Item { is_first: false })
+    }
+
+    fn item(&mut self, is_first: bool, bytes: &mut &[u8], out: &mut String) -> SqlResult<Next> {
+        let Some(open) = self.open.last_mut().filter(|open| open.items_left > 0) else {
+            out.extend(self.open.pop().map(|open| if open.is_object { '}' } else { ']' }));
+            return Ok(Next::Item { is_first: false });
+        };
+        open.items_left -= 1;
+        if !is_first {
+            out.push_str(", ");
+        }
+        match open.is_object {
+            true => begin_text(true, bytes, out),
+            false => Ok(Next::Value),
+        }
+    }
+}
+
+fn begin_text(is_key: bool, bytes: &mut &[u8], out: &mut String) -> SqlResult<Next> {
+    out.push('"');
+    print_text(take_unsigned(bytes)?, is_key, bytes, out)
+}
+
+/// Prints about a piece of a string, and its end if that is reached.
+fn print_text(bytes_left: u64, is_key: bool, bytes: &mut &[u8], out: &mut String) -> SqlResult<Next> {
+    let whole = *bytes;
+    let text = usize::try_from(bytes_left)
+        .ok()
+        .and_then(|length| whole.get(..length));
+    let text = text.ok_or_else(|| corrupt("a row ends early"))?;
+    let begins_character = |at: &usize| text[*at] & 0xc0 != 0x80;
+    let end = (PIECE_BYTES..text.len())
+        .find(begins_character)
+        .unwrap_or(text.len());
+    write_escaped(as_text(&text[..end])?, out);
+    *bytes = &whole[end..];
+    if end < text.len() {
+        let bytes_left = bytes_left - end as u64;
+        return Ok(Next::Text { bytes_left, is_key });
+    }
+    out.push('"');
+    if !is_key {
+        return Ok(Next::Item { is_first: false });
+    }
+    out.push_str(": ");
+    Ok(Next::Value)
 }
 
 #[cfg(test)]
@@ -128,6 +201,16 @@ mod tests {
     use crate::Datum;
     use crate::memory::size;
     use crate::types::json::{compare, parse};
+
+    #[test]
+    fn a_value_that_ends_early_is_not_printed() {
+        let (text, mut stored) = (r#"{"a": [1.50, null, {}, []], "é": "\"b"}"#, Vec::new());
+        append(&parse(text).unwrap(), &mut stored);
+        assert_eq!(Printing::default().piece(&stored).unwrap(), text);
+        for end in 0..stored.len() {
+            assert!(Printing::default().piece(&stored[..end]).is_err(), "{end}");
+        }
+    }
 
     #[test]
     fn many_small_objects_take_less_than_ten_times_their_text() {

@@ -7,8 +7,9 @@
 mod hash;
 
 pub use self::hash::hash_exactly;
+pub(crate) use super::json::Printing;
 use super::{
-    Reader, after_value, as_text, damaged, json, take_dimensions, take_fixed, take_oid, take_part, take_value,
+    Reader, after_value, as_text, damaged, take_dimensions, take_fixed, take_oid, take_part, take_value,
 };
 use crate::charset::Charset;
 use crate::interrupt::tick;
@@ -185,21 +186,28 @@ fn long_element_text(
     Ok(())
 }
 
-fn content_text(kind: u8, mut content: &[u8], context: &Context, put: Put<'_, str>) -> SqlResult<()> {
-    if matches!(kind, TEXT | JSON) {
-        return pieces(as_text(content)?).try_for_each(put);
-    }
-    let mut out = Printer::new(put);
-    if kind == JSONB {
-        json::print(&mut content, &mut out)?;
-    } else {
-        out.text.push_str(text::bytes::prefix(context.bytea_escape));
-        for piece in content.chunks(PIECE_BYTES) {
-            text::bytes::write_bytes(piece, context.bytea_escape, &mut out.text);
-            out.flush_if_full()?;
+fn content_text(kind: u8, content: &[u8], context: &Context, put: Put<'_, str>) -> SqlResult<()> {
+    match kind {
+        TEXT | JSON => pieces(as_text(content)?).try_for_each(put),
+        JSONB => {
+            let mut printing = Printing::default();
+            loop {
+                match printing.piece(content)?.as_str() {
+                    "" => return Ok(()),
+                    piece => put(piece)?,
+                }
+            }
+        }
+        _ => {
+            let mut out = Printer::new(put);
+            out.text.push_str(text::bytes::prefix(context.bytea_escape));
+            for piece in content.chunks(PIECE_BYTES) {
+                text::bytes::write_bytes(piece, context.bytea_escape, &mut out.text);
+                out.flush_if_full()?;
+            }
+            out.flush()
         }
     }
-    out.flush()
 }
 
 fn content_binary(

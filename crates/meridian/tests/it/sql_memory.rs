@@ -231,6 +231,57 @@ async fn json_that_fills_a_third_of_the_memory_is_expanded_and_changed() {
     }
 }
 
+/// Each gives 200000 for an array of so many objects.
+const ON_LARGE_JSON: &[&str] = &[
+    "SELECT count(*) FROM j, jsonb_path_query(v, '$[*]')",
+    "SELECT count(*) FROM j, jsonb_path_query(v, '$[*] ? (@.ok == true).name')",
+    "SELECT jsonb_array_length(jsonb_path_query_array(v, '$[*]')) FROM j",
+    "SELECT jsonb_path_query_first(v, '$.size()') FROM j",
+    "SELECT jsonb_array_length(jsonb_path_query_first(v, '$.**')) FROM j",
+    "SELECT 200000 FROM j WHERE jsonb_path_exists(v, '$[*] ? (@.id == 123456)')",
+    "SELECT 200000 FROM j WHERE v @? '$[*].name' AND v @@ '$[*].id > 5'",
+    "SELECT jsonb_array_length(jsonb_strip_nulls(v)) FROM j",
+    "SELECT 200000 FROM j WHERE v @> '[{\"ok\": true}]' AND NOT v ? 'id' AND v >= v -> 0 -> 'id'",
+    "SELECT 200000 FROM j WHERE v[1] = jsonb_array_element(v, 2) AND jsonb_typeof(v) = 'array'",
+    "SELECT 200000 FROM j WHERE length(jsonb_pretty(v)) > length(v::text)",
+    "SELECT 200000 FROM j WHERE length(concat(v, 'x')) = length(v || 'x'::text)",
+    "SELECT jsonb_array_length(to_jsonb(v)) FROM j",
+    "SELECT jsonb_array_length(to_jsonb(j) -> 'v') FROM j",
+    "SELECT json_array_length(row_to_json(j) -> 'v') FROM j",
+    "SELECT jsonb_array_length(jsonb_build_object('a', v) -> 'a') FROM j",
+    "SELECT json_array_length(json_build_array(v) -> 0) FROM j",
+    "SELECT jsonb_array_length(jsonb_agg(v) -> 0) FROM j",
+    "SELECT jsonb_array_length(jsonb_agg(e)) FROM j, jsonb_array_elements(v) e",
+    "SELECT json_array_length(json_agg(e)) FROM j, jsonb_array_elements(v) e",
+    "SELECT jsonb_array_length((jsonb_populate_record(NULL::j, to_jsonb(j))).v) FROM j",
+    "SELECT jsonb_array_length(v) FROM (SELECT DISTINCT v FROM j) x",
+    "SELECT json_array_length(json_agg(j) -> 0 -> 'v') FROM j",
+    "CREATE INDEX ON j USING gin (v); SELECT 200000 FROM j WHERE v @> '[{\"id\": 123456}]'",
+];
+
+#[tokio::test]
+async fn json_of_many_small_objects_is_searched_and_converted() {
+    let server = Capped::start(1024).await;
+    let client = server.connect().await;
+    let setup = r#"CREATE TABLE j (k int PRIMARY KEY, v jsonb);
+        INSERT INTO j SELECT 1, ('[' || repeat(item || ',', n) || item || ']')::jsonb
+        FROM generate_series(199999, 199999) n,
+            concat('{"id":123456,"name":"abcdefgh","ok":true,"no":null}') item"#;
+    assert_eq!(answer(&client, setup).await, "");
+    let mut failed = Vec::new();
+    for text in ON_LARGE_JSON {
+        let found = answer(&client, text).await;
+        failed.extend((found != "200000").then_some((text, found)));
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
+    // A path can lead to the whole document any number of times.
+    let repeated = format!("'$[{}0]'", "0, ".repeat(100));
+    for function in ["jsonb_path_query", "jsonb_path_query_array"] {
+        let text = format!("SELECT {function}(jsonb_build_array(v), {repeated}) FROM j");
+        assert_eq!(answer(&client, &text).await, "53200", "{text}");
+    }
+}
+
 #[tokio::test]
 async fn rows_beyond_the_memory_are_spilled_within_the_quota() {
     let server = Capped::spilling(768, 600 << 20).await;

@@ -225,6 +225,7 @@ fn value_of(env: &Env, json: &Datum, ty: Type, base: &Datum) -> SqlResult<Datum>
     let (first, element) = (opening(json), env.catalog.element_type(ty.oid));
     match (first, element) {
         ('n', _) => return Ok(Datum::Null),
+        _ if ty.oid == Oid::JSONB && matches!(json, Datum::Jsonb(_)) => return Ok(json.clone()),
         ('"', _) => {}
         (_, Some(oid)) => return array_of(env, json, Type { oid, ..ty }),
         _ if ty.oid.is_composite() => return record_of(env, json, ty.oid, &[], base),

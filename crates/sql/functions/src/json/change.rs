@@ -349,7 +349,10 @@ fn stripped(value: &Json) -> Json {
         Json::Array(values) => Json::Array(values.iter().map(stripped).collect()),
         Json::Object(pairs) => {
             let rest = pairs.iter().filter(|(_, value)| *value != Json::Null);
-            Json::Object(rest.map(|(key, value)| (key.clone(), stripped(value))).collect())
+            // Collecting would give each small object room for four pairs.
+            let mut copy = Vec::with_capacity(rest.clone().count());
+            copy.extend(rest.map(|(key, value)| (key.clone(), stripped(value))));
+            Json::Object(copy)
         }
         other => other.clone(),
     }

@@ -4,14 +4,36 @@
 use super::build::{check_key, json_of, key_of, write_json};
 use crate::Accumulator;
 use crate::args::any;
-use meridian_sql_types::memory::size::{slot, work};
+use meridian_sql_types::memory::Scratch;
+use meridian_sql_types::memory::size::{COPIES, flat_json, heap, slot, tree, work};
 use meridian_sql_types::types::json::{datum, object, write_string};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-/// The memory of a value in a list, and of the JSON that is made of it.
+/// The memory of a value in a list, and of the JSON that is made of it. For jsonb, that is left to
+/// [`reserve_result`].
 fn size(value: &Datum) -> usize {
-    (slot::<Datum>() + slot::<Json>()).saturating_add(work("", value, Oid::JSONB))
+    match value {
+        Datum::Jsonb(_) => slot::<Datum>().saturating_add(heap(value)),
+        _ => (slot::<Datum>() + slot::<Json>()).saturating_add(work("", value, Oid::JSONB)),
+    }
+}
+
+/// Counts the copies or the text of those values that are jsonb.
+fn reserve_result<'a, 'c>(
+    values: impl Iterator<Item = &'a Datum>,
+    is_jsonb: bool,
+    context: &'c Context,
+) -> SqlResult<Scratch<'c>> {
+    let mut scratch = context.memory.scratch();
+    for value in values {
+        scratch.add(match value {
+            Datum::Jsonb(json) if is_jsonb => slot::<Json>() + tree(json),
+            Datum::Jsonb(json) => COPIES * flat_json(json),
+            _ => 0,
+        })?;
+    }
+    Ok(scratch)
 }
 
 /// The values of a group, with their type.
@@ -34,6 +56,7 @@ impl Accumulator for Values {
         if self.values.is_empty() {
             return Ok(Datum::Null);
         }
+        let _result = reserve_result(self.values.iter(), self.is_jsonb, context)?;
         if self.is_jsonb {
             let values = self.values.iter().map(|value| json_of(value, self.ty, context));
             return datum(Json::Array(values.collect::<SqlResult<_>>()?));
@@ -82,6 +105,7 @@ impl Accumulator for Pairs {
         if self.pairs.is_empty() {
             return Ok(Datum::Null);
         }
+        let _result = reserve_result(self.pairs.iter().map(|(_, value)| value), self.is_jsonb, context)?;
         if self.is_jsonb {
             let pair = |(key, value): &(Datum, Datum)| {
                 let key = key_of(key, self.key, context)?;

@@ -24,6 +24,7 @@ use crate::regex::{Compiled, compile};
 use crate::regex_syntax::Options;
 use evaluate::{Evaluation, Failure, Goal, Items, MAX_VISITS, evaluate};
 use identities::Identities;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::types::json::datum;
 use meridian_sql_types::types::jsonpath::parse;
 use meridian_sql_types::types::jsonpath::tree::{Path, Pattern};
@@ -131,8 +132,28 @@ fn is_silent(args: &[Datum]) -> bool {
     matches!(args, [_, _] | [_, _, _, Datum::Bool(true)])
 }
 
-fn values<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Vec<Json>> {
-    with_items::<TZ, _>(context, args, Goal::Values, |items, _| {
+/// Copies of the first values that a path leads to. `count` gets their size before they are made:
+/// a path may lead to one small part, or to the whole document many times.
+fn values<const TZ: bool>(
+    context: &Context,
+    args: &[Datum],
+    limit: usize,
+    count: impl FnOnce(usize) -> SqlResult<()>,
+) -> SqlResult<Vec<Json>> {
+    // For the lists of parts on the way, and for what `.keyvalue()` copies.
+    let mut evaluating = context.memory.scratch();
+    evaluating.add(args.iter().map(size::heap).fold(0, usize::saturating_add))?;
+    with_items::<TZ, _>(context, args, Goal::Values, |mut items, _| {
+        drop(evaluating);
+        items.truncate(limit);
+        let mut bytes = size::buffer(&items);
+        for item in &items {
+            bytes += size::tree(item);
+            if bytes > context.memory.statement_limit() {
+                break;
+            }
+        }
+        count(bytes)?;
         let result =
             |item: Cow<'_, Json>| Moment::of(&item).map_or_else(|| item.into_owned(), Moment::to_json);
         Ok(items.into_iter().map(result).collect())
@@ -165,23 +186,25 @@ pub fn matches<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<D
 
 /// jsonb_path_query
 pub fn query<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let values = values::<TZ>(context, args)?;
-    Ok(Box::new(
-        values
-            .into_iter()
-            .map(|value| datum(value).map(|value| vec![value])),
-    ))
+    let mut held = context.memory.reserve(0)?.transient();
+    let values = values::<TZ>(context, args, usize::MAX, |bytes| held.add(bytes))?;
+    Ok(Box::new(values.into_iter().map(move |value| {
+        // The reader of the row counts it from here on.
+        held.release(size::tree(&value));
+        datum(value).map(|value| vec![value])
+    })))
 }
 
 /// jsonb_path_query_array
 pub fn query_array<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    datum(Json::Array(values::<TZ>(context, args)?))
+    let mut scratch = context.memory.scratch();
+    let values = values::<TZ>(context, args, usize::MAX, |bytes| scratch.add(bytes))?;
+    datum(Json::Array(values))
 }
 
 /// jsonb_path_query_first
 pub fn query_first<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    values::<TZ>(context, args)?
-        .into_iter()
-        .next()
-        .map_or(Ok(Datum::Null), datum)
+    let mut scratch = context.memory.scratch();
+    let first = values::<TZ>(context, args, 1, |bytes| scratch.add(bytes))?.pop();
+    first.map_or(Ok(Datum::Null), datum)
 }

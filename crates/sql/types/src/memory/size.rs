@@ -80,7 +80,17 @@ pub fn heap(value: &Datum) -> usize {
     }
 }
 
-/// The same, but nothing for a value that has another owner, which has counted it.
+/// What a copy of a tree of jsonb, or of a part of one, allocates.
+pub fn tree(json: &Json) -> usize {
+    let mut walk = Walk {
+        bytes: 0,
+        is_written: false,
+    };
+    walk.json(json, 0, 0);
+    walk.bytes
+}
+
+/// Like [`heap`], but nothing for a value that has another owner, which has counted it.
 #[inline]
 pub fn owned(value: &Datum) -> usize {
     match shared_address(value) {
@@ -168,7 +178,7 @@ fn flattened(value: &Datum, bound: usize) -> usize {
 }
 
 /// An upper bound on both the text and the stored form of jsonb.
-fn flat_json(json: &Json) -> usize {
+pub fn flat_json(json: &Json) -> usize {
     /// Punctuation, or a tag and a length.
     const FRAME: usize = 8;
     let escaped = |text: &str| -> usize {
@@ -194,6 +204,18 @@ fn flat_json(json: &Json) -> usize {
             .sum(),
     };
     FRAME + content
+}
+
+/// The line breaks and spaces that `jsonb_pretty` adds: at most two lines for each value.
+fn indentation(json: &Json, depth: usize) -> usize {
+    tick(4);
+    let line = 1 + 4 * depth;
+    let inner = |value| indentation(value, depth + 1);
+    match json {
+        Json::Array(values) => 2 * line + values.iter().map(inner).sum::<usize>(),
+        Json::Object(pairs) => 2 * line + pairs.iter().map(|(_, value)| inner(value)).sum::<usize>(),
+        _ => line,
+    }
 }
 
 /// What a function with a result of this type may allocate for an argument. Functions whose results
@@ -229,15 +251,43 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
         Datum::Text(text) if is_scalar => return text.len(),
         _ if is_scalar => return 0,
         // They copy a part. To walk through a large document for each of them would be slow.
-        Datum::Jsonb(_) if is_lookup(name) => return 0,
+        Datum::Jsonb(_) if is_lookup(name) || is_path_query(name) => return 0,
         // One copy of the tree, and of a list in it that is moved or sorted. Nothing is printed.
         Datum::Jsonb(_) if result == Oid::JSONB && is_change(name) => {
             return heap(argument).saturating_mul(2);
         }
         Datum::Jsonb(_) if name.is_empty() => flattened(argument, written(argument, u32::from(is_json))),
-        _ => written(argument, u32::from(is_json)),
+        _ => {
+            let bound = written(argument, u32::from(is_json));
+            let is_large = (LARGE_TREE..TOO_LARGE).contains(&bound);
+            let closer = is_large.then(|| work_of_large(name, argument, is_json)).flatten();
+            return bound.saturating_mul(COPIES).min(closer.unwrap_or(usize::MAX));
+        }
     };
     bytes.saturating_mul(COPIES)
+}
+
+/// A closer bound for large jsonb, also in a row that becomes JSON. A function prints it or copies
+/// its tree, but does not print something of the size of the tree.
+fn work_of_large(name: &str, argument: &Datum, is_json: bool) -> Option<usize> {
+    match argument {
+        Datum::Jsonb(json) if name == "jsonb_pretty" => {
+            Some((flat_json(json) + indentation(json, 0)).saturating_mul(COPIES))
+        }
+        Datum::Jsonb(json) => Some(
+            flat_json(json)
+                .saturating_mul(COPIES)
+                .max(tree(json).saturating_mul(2)),
+        ),
+        Datum::Record(fields) if is_json => {
+            let field = |field| {
+                work_of_large(name, field, is_json)
+                    .unwrap_or_else(|| written(field, 2).saturating_mul(COPIES))
+            };
+            Some(fields.iter().map(field).fold(0, usize::saturating_add))
+        }
+        _ => None,
+    }
 }
 
 /// What a set-returning function may keep of an argument while it returns its rows.
@@ -263,6 +313,7 @@ pub fn rows_of(name: &str, argument: &Datum) -> usize {
             };
             longest.unwrap_or(0).saturating_mul(COPIES)
         }
+        Datum::Jsonb(_) if is_path_query(name) => 0,
         Datum::Jsonb(_) => written(argument, 0).saturating_mul(2),
         // At most a row for each character, but mostly one for each word.
         Datum::Text(text) if name.ends_with("_to_table") => {
@@ -281,15 +332,28 @@ pub fn rows_of(name: &str, argument: &Datum) -> usize {
 fn is_lookup(name: &str) -> bool {
     matches!(
         name,
-        "->" | "->>" | "#>" | "#>>" | "jsonb_typeof" | "jsonb_extract_path" | "jsonb_extract_path_text"
+        "->" | "->>"
+            | "#>"
+            | "#>>"
+            | "jsonb_typeof"
+            | "jsonb_extract_path"
+            | "jsonb_extract_path_text"
+            | "jsonb_subscript"
     )
+}
+
+/// These count what they find themselves.
+fn is_path_query(name: &str) -> bool {
+    name.starts_with("jsonb_path_query")
 }
 
 fn is_change(name: &str) -> bool {
     matches!(name, "||" | "-" | "#-")
         || matches!(
             name.strip_prefix("jsonb_"),
-            Some("set" | "set_lax" | "insert" | "assign" | "concat" | "delete" | "delete_path")
+            Some(
+                "set" | "set_lax" | "insert" | "assign" | "concat" | "delete" | "delete_path" | "strip_nulls"
+            )
         )
 }
 
@@ -468,7 +532,7 @@ mod tests {
         let shown = format!("[{}1e900]", r#"{"id": 123456},"#.repeat(5_000));
         let value = text::parse(&shown, Oid::JSONB.into(), &Context::default()).unwrap();
         let tree = heap(&value);
-        for name in ["jsonb_set", "jsonb_insert", "||", "-", "#-"] {
+        for name in ["jsonb_set", "jsonb_insert", "jsonb_strip_nulls", "||", "-", "#-"] {
             assert!(
                 (tree..=2 * tree).contains(&work(name, &value, Oid::JSONB)),
                 "{name}"
@@ -478,7 +542,6 @@ mod tests {
         assert!(work("||", &value, Oid::TEXT) > COPIES * tree);
         assert_eq!(rows_of("jsonb_array_elements", &value), 0);
         assert!((900..10_000).contains(&rows_of("jsonb_array_elements_text", &value)));
-        assert!(rows_of("jsonb_path_query", &value) > tree);
     }
 
     #[test]

@@ -30,8 +30,9 @@ use crate::{Span, Transactions};
 
 /// So many runs of one level are compacted into one of the next.
 const FAN_IN: usize = 16;
-/// The same where no lookup has to search them all, and memory is not scarce.
-const WIDE_FAN_IN: usize = 64;
+/// The same where no lookup has to search them all, and memory is not scarce. The short entries of
+/// an index build's longest pass are then merged only once.
+const WIDE_FAN_IN: usize = 256;
 /// The memory of a version in a memtable, besides its key and value.
 const ENTRY_BYTES: usize = 160;
 /// A failed statement may have written only the beginning of a block of keys, and of one of rows.
@@ -375,7 +376,15 @@ impl Buffer {
             let keys = inputs.iter().map(|tier| tier.run.keys()).sum();
             let space = resources.temp_space.as_ref().map(|space| (space, &self.budget));
             let block_keys = resources.thresholds.chunk_keys();
-            let writer = RunWriter::new(space, block_keys, keys, self.filter_bytes(&state, keys, position));
+            let filter_bytes = self.filter_bytes(&state, keys, position);
+            let mut writer = RunWriter::new(space, block_keys, keys, filter_bytes);
+            // The runs of a level are compacted together, and hundreds need only one descriptor.
+            let is_peer = |tier: &&Tier| inputs.first().is_some_and(|first| tier.level == first.level + 1);
+            if let Some(peer) = state.runs[..position].last().filter(is_peer)
+                && !self.has_lookups
+            {
+                writer.share_file(&peer.run);
+            }
             // Marks that come later see all of these versions or none.
             (inputs, state.epochs.clone(), writer)
         };

@@ -3,6 +3,7 @@
 use std::hash::BuildHasher;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use fastbloom::BloomFilter;
@@ -37,6 +38,8 @@ enum Medium {
 
 struct File {
     file: Arc<dyn TempFile>,
+    /// The offset of the file's next block, of whichever run.
+    end: Arc<AtomicU64>,
     space: Arc<TempSpace>,
     /// Knows the tenant for which it counts.
     budget: Arc<Budget>,
@@ -184,6 +187,7 @@ impl RunWriter {
             directory: Vec::new(),
             file: space.map(|(space, budget)| File {
                 file: space.create(),
+                end: Arc::default(),
                 space: space.clone(),
                 budget: budget.clone(),
                 offsets: Vec::new(),
@@ -212,6 +216,15 @@ impl RunWriter {
         true
     }
 
+    /// Appends to the file of another run instead of opening one. The quota counts each run while
+    /// it exists, so the two must end together.
+    pub(crate) fn share_file(&mut self, run: &Run) {
+        if let (Some(own), Medium::File(other)) = (&mut self.file, &run.medium) {
+            assert!(own.offsets.is_empty(), "a run changes its file");
+            (own.file, own.end) = (other.file.clone(), other.end.clone());
+        }
+    }
+
     fn keep(&mut self, full: Option<(BlockInfo, Bytes)>) -> bool {
         let Some((info, block)) = full else {
             return false;
@@ -225,11 +238,12 @@ impl RunWriter {
     pub(crate) async fn flush(&mut self, other_bytes: u64) -> SqlResult<()> {
         let Some(file) = &mut self.file else { return Ok(()) };
         for block in self.full.drain(..) {
-            let (offset, bytes) = (file.bytes, block.len() as u64);
-            let total = other_bytes + offset + bytes;
+            let bytes = block.len() as u64;
+            let total = other_bytes + file.bytes + bytes;
             file.space.take_for_writes(file.budget.tenant(), bytes, total)?;
             file.space.wrote(bytes);
             file.bytes += bytes;
+            let offset = file.end.fetch_add(bytes, Relaxed);
             file.offsets.push(offset);
             file.file.write(offset, block).await.map_err(file_error)?;
         }

@@ -1,14 +1,16 @@
 //! Bulk loads, and the sorter that makes their chunks.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{ChecksSince, Transaction, read_range};
-use meridian_sql_ir::temp::TempSpace;
+use meridian_sql_ir::temp::{TempFile, TempFiles, TempSpace};
 use meridian_sql_transaction::Sorter;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Key, Write};
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -45,6 +47,42 @@ async fn only_keys_that_come_out_of_order_wait_in_files() {
     take_due(&mut sorter, &mut keys).await;
     assert!(keys.is_sorted_by(|a, b| a < b));
     assert_eq!((keys.len(), space.used_bytes()), (202, 0));
+}
+
+/// Remembers the files that were asked for.
+struct CountedFiles(Arc<TempSpace>, Arc<Mutex<Vec<Weak<dyn TempFile>>>>);
+
+impl TempFiles for CountedFiles {
+    fn create(&self) -> Arc<dyn TempFile> {
+        let file = self.0.create();
+        self.1.lock().push(Arc::downgrade(&file));
+        file
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_runs_of_a_level_share_a_file_and_are_merged_once() {
+    let files = Arc::<Mutex<Vec<_>>>::default();
+    let counted = CountedFiles(TempSpace::in_memory(u64::MAX), files.clone());
+    let space = TempSpace::new(counted, u64::MAX);
+    let txn = begin(&process(&TestStore::default(), &space)).await;
+    let (mut sorter, mut keys) = (Sorter::without_lookups(&txn), Vec::new());
+    let open = || files.lock().iter().filter(|file| file.strong_count() > 0).count();
+    let mut ids = (0..u16::MAX).rev();
+    for (runs, levels) in [(200, 1), (300, 2)] {
+        // Each run asks for a file, which is opened only by a write.
+        while files.lock().len() < runs {
+            sorter.add(row(7, ids.next().unwrap()), Some(number(1)));
+            take_due(&mut sorter, &mut keys).await;
+        }
+        assert_eq!(open(), levels);
+        assert_eq!(space.written_bytes() == space.used_bytes(), levels == 1);
+    }
+    sorter.drain();
+    take_due(&mut sorter, &mut keys).await;
+    let added = (ids.next().unwrap() + 1..u16::MAX).map(|id| row(7, id));
+    assert_eq!(keys, added.collect::<Vec<_>>());
+    assert_eq!((open(), space.used_bytes()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]

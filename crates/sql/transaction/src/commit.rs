@@ -81,7 +81,7 @@ pub struct CommitSettings {
     pub lock_timeout_ms: u64,
     /// That time also ends a wait for a fold, because writers may be waiting for its locks.
     pub stops_writers: bool,
-    /// One of these locks excludes all writers of a table, so its staging does not pause.
+    /// It holds a lock that excludes all writers of some table, so its staging does not pause.
     pub locks_table: bool,
     /// Set from when the transaction may be committed. Until then, the commit can be cancelled.
     pub is_committing: Option<Arc<AtomicBool>>,

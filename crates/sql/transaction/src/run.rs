@@ -217,7 +217,7 @@ impl RunWriter {
     }
 
     /// Appends to the file of another run instead of opening one. The quota counts each run while
-    /// it exists, so the two must end together.
+    /// it exists, so the two must end together. Until then, a failed run's blocks are uncounted.
     pub(crate) fn share_file(&mut self, run: &Run) {
         if let (Some(own), Medium::File(other)) = (&mut self.file, &run.medium) {
             assert!(own.offsets.is_empty(), "a run changes its file");

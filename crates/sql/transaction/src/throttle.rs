@@ -4,8 +4,12 @@ mod staging;
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::random::identifier;
+use meridian_types::{Key, KeyRange, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
+
 pub(crate) use self::staging::Staging;
-use crate::Transactions;
+use crate::{Transactions, logged};
 
 /// After each commit of a client, so many commits of the work give way.
 const YIELDING_COMMITS: usize = 32;
@@ -58,6 +62,32 @@ impl Throttle {
         let worked_ms = clock().abs_diff(self.resumed) / 1_000;
         shared.store().sleep(pause_ms(keys, worked_ms)).await;
         self.resumed = clock();
+    }
+}
+
+impl Transactions {
+    /// Whether any node may have written these rows after a snapshot. Their owners tell that from
+    /// memory with any grant, here of the weakest lock on `storage`. Storage would read all rows.
+    pub async fn has_writers(&self, storage: u32, rows: Vec<KeyRange>, since: u64) -> bool {
+        let (session, scope) = (identifier().max(1), 0);
+        let Some(locker) = self.store().locker(LockerId { session, scope }) else {
+            return false;
+        };
+        let request = LockRequest {
+            locks: vec![Lock {
+                key: Key(keys::table_version(storage)),
+                mode: LockMode::AccessShare,
+            }],
+            watched: rows,
+            wait: LockWait::Never {
+                wanted: 1,
+                unchanged_since: None,
+            },
+            is_firm: false,
+        };
+        let outcome = logged(locker.lock(request).await, "look for the writers of a table");
+        locker.unlock_all().await;
+        matches!(outcome, Some(LockOutcome::Granted(grant)) if grant.newest.0 > since)
     }
 }
 

@@ -375,18 +375,29 @@ async fn lock_timeout_ends_the_wait_of_a_commit_for_a_fold_only_if_its_locks_sto
 }
 
 #[tokio::test]
-async fn staging_does_not_pause_under_a_table_lock() {
+async fn staging_pauses_for_a_writer_of_another_node_except_under_a_table_lock() {
     let (cluster, a, b) = Cluster::open("").await;
     rows(&a, "CREATE TABLE other ()").await;
-    rows(
-        &a,
-        "BEGIN; LOCK other IN SHARE MODE; UPDATE t SET n = 2 WHERE id > 100",
-    )
-    .await;
-    rows(&b, "UPDATE t SET n = 2 WHERE id = 1").await;
-    cluster.listings.pauses.store(0, Relaxed);
-    rows(&a, "COMMIT").await;
-    assert_eq!(cluster.listings.pauses.load(Relaxed), 0);
+    let pauses = async |lock: &str| {
+        rows(
+            &a,
+            &format!("BEGIN; {lock}; UPDATE t SET n = n + 1 WHERE id > 100"),
+        )
+        .await;
+        rows(&b, "UPDATE t SET n = n + 1 WHERE id = 1").await;
+        cluster.listings.pauses.store(0, Relaxed);
+        rows(&a, "COMMIT").await;
+        cluster.listings.pauses.load(Relaxed)
+    };
+    // The repetition of a refused commit counts as one.
+    assert!(pauses("LOCK other IN SHARE MODE").await <= 1);
+    // On a slow machine, the write can be too old by the time that staging looks for it.
+    for _ in 0..20 {
+        if pauses("LOCK other IN ROW SHARE MODE").await > 2 {
+            return;
+        }
+    }
+    panic!("staging never pauses");
 }
 
 #[tokio::test]

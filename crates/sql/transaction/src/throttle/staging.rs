@@ -1,19 +1,19 @@
 //! Throttles the chunks that precede a large commit. At full speed, they fill the write buffers of
 //! storage, and then all reads wait.
 //!
-//! The clients of other processes are noticed only if they write a table of the transaction.
+//! The clients of other processes are noticed only if they write a table of the transaction, other
+//! than one that it loads or gives a new index.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::random::identifier;
-use meridian_types::{Key, KeyRange, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
+use meridian_types::{Key, KeyRange};
 
 use super::{Throttle, YIELDING_COMMITS};
 use crate::pipeline::Pipeline;
-use crate::{Transactions, Workspace, logged};
+use crate::{Transactions, Workspace};
 
 /// One of so many chunks looks for writers.
 const CHUNKS_PER_LOOK: usize = YIELDING_COMMITS / 4;
@@ -33,8 +33,7 @@ pub(crate) struct Staging {
 
 struct Lookout {
     shared: Arc<Transactions>,
-    /// A grant needs a lock. This one holds up nobody.
-    lock: Lock,
+    leased: u32,
     /// The rows of the transaction's tables, except where its own chunks go.
     rows: Vec<KeyRange>,
     snapshot: u64,
@@ -60,10 +59,7 @@ impl Staging {
             throttle: (!state.settings.locks_table).then(|| Throttle::new(shared)),
             lookout: Arc::new(Lookout {
                 shared: shared.clone(),
-                lock: Lock {
-                    key: Key(keys::table_version(leased)),
-                    mode: LockMode::AccessShare,
-                },
+                leased,
                 rows: watched.map(rows_of).collect(),
                 snapshot: state.snapshot.timestamp.unwrap_or_default(),
                 has_seen_writer: false.into(),
@@ -72,7 +68,7 @@ impl Staging {
         }
     }
 
-    /// Starts the commit of so many keys when it is due. That returns its snapshot.
+    /// Starts the commit of so many keys when it is due. `commit` returns its snapshot.
     pub(crate) async fn start(
         &mut self,
         keys: usize,
@@ -110,25 +106,12 @@ impl Staging {
 }
 
 impl Lookout {
-    /// The owners answer from memory, with any grant. Storage would have to read all rows.
     async fn finds_writer(&self, now: u64) -> bool {
-        let (session, scope) = (identifier().max(1), 0);
-        let locker = self.shared.store().locker(LockerId { session, scope });
-        let Some(locker) = locker.filter(|_| !self.rows.is_empty()) else {
-            return false;
-        };
-        let request = LockRequest {
-            locks: vec![self.lock.clone()],
-            watched: self.rows.clone(),
-            wait: LockWait::Never {
-                wanted: 1,
-                unchanged_since: None,
-            },
-            is_firm: false,
-        };
-        let outcome = logged(locker.lock(request).await, "look for the writers of a table");
-        locker.unlock_all().await;
         let since = self.snapshot.max(now.saturating_sub(RECENT_NANOS));
-        matches!(outcome, Some(LockOutcome::Granted(grant)) if grant.newest.0 > since)
+        !self.rows.is_empty()
+            && self
+                .shared
+                .has_writers(self.leased, self.rows.clone(), since)
+                .await
     }
 }

@@ -11,7 +11,7 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, Lock, LockMode, LockWait, LockerId};
+use meridian_types::{Lock, LockMode, LockWait, LockerId};
 
 use super::entries::next_rows;
 use crate::engine::Engine;
@@ -90,19 +90,6 @@ impl Waiter<'_> {
 }
 
 impl Engine {
-    /// Whether any node may have written these rows of a table after a snapshot. Their owners tell
-    /// that from memory, with any grant. Storage would have to read all of them.
-    pub(super) async fn has_writers(&self, storage: u32, (start, end): (Bytes, Bytes), since: u64) -> bool {
-        let session = identifier().max(1);
-        let held = HeldLocks::new(self.store.clone(), LockerId { session, scope: 0 }, None);
-        let weakest = vec![table_lock(storage, LockMode::AccessShare)];
-        let rows = vec![KeyRange::new(Key(start), Key(end))];
-        let grant = held.take(weakest, rows, TRY_ONE).await;
-        held.release_all().await;
-        let grant = logged(grant, "look for the writers of a table").flatten();
-        grant.is_some_and(|grant| grant.newest.0 > since)
-    }
-
     /// Waits for the transactions that have used a table before one of its indexes had this stage.
     pub(super) async fn await_older(
         &self,

@@ -17,7 +17,7 @@ use meridian_sql_ir::store::{Begin, KeyValue, Pages, Transaction, last_key, pace
 use meridian_sql_transaction::{Sorter, Throttle};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::Write;
+use meridian_types::{Key, KeyRange, Write};
 
 use super::super::Engine;
 use super::super::locks::rows_of;
@@ -366,9 +366,14 @@ impl Engine {
         // The writers of other nodes need not touch its entries, yet their reads wait for a round.
         let (table, is_midway) = (&pass.origin.table, count > 0 && !pass.is_written());
         let writers = match is_midway {
-            true => self
-                .has_writers(table.storage, rows_of(table), pass.checked_at)
-                .boxed(),
+            true => {
+                let (start, end) = rows_of(table);
+                let rows = vec![KeyRange::new(Key(start), Key(end))];
+                (self
+                    .transactions
+                    .has_writers(table.storage, rows, pass.checked_at))
+                .boxed()
+            }
             false => ready(false).boxed(),
         };
         let commits = self.begin_commits(pass, &chunks).await;

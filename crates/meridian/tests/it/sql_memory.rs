@@ -238,6 +238,9 @@ const ON_LARGE_JSON: &[&str] = &[
     "SELECT jsonb_array_length(jsonb_path_query_array(v, '$[*]')) FROM j",
     "SELECT jsonb_path_query_first(v, '$.size()') FROM j",
     "SELECT jsonb_array_length(jsonb_path_query_first(v, '$.**')) FROM j",
+    "SELECT count(*) FROM j, jsonb_path_query(v, '$[*].keyvalue() ? (@.key == \"id\").value')",
+    "SELECT jsonb_array_length(jsonb_path_query_first(jsonb_build_object('a', v), '$.keyvalue().value')) FROM j",
+    "SELECT 200000 FROM j WHERE length(j::text) > 10000000",
     "SELECT 200000 FROM j WHERE jsonb_path_exists(v, '$[*] ? (@.id == 123456)')",
     "SELECT 200000 FROM j WHERE v @? '$[*].name' AND v @@ '$[*].id > 5'",
     "SELECT jsonb_array_length(jsonb_strip_nulls(v)) FROM j",
@@ -259,15 +262,16 @@ const ON_LARGE_JSON: &[&str] = &[
     "CREATE INDEX ON j USING gin (v); SELECT 200000 FROM j WHERE v @> '[{\"id\": 123456}]'",
 ];
 
+const LARGE_JSON: &str = r#"CREATE TABLE j (k int PRIMARY KEY, v jsonb);
+    INSERT INTO j SELECT 1, ('[' || repeat(item || ',', n) || item || ']')::jsonb
+    FROM generate_series(199999, 199999) n,
+        concat('{"id":123456,"name":"abcdefgh","ok":true,"no":null}') item"#;
+
 #[tokio::test]
 async fn json_of_many_small_objects_is_searched_and_converted() {
     let server = Capped::start(1024).await;
     let client = server.connect().await;
-    let setup = r#"CREATE TABLE j (k int PRIMARY KEY, v jsonb);
-        INSERT INTO j SELECT 1, ('[' || repeat(item || ',', n) || item || ']')::jsonb
-        FROM generate_series(199999, 199999) n,
-            concat('{"id":123456,"name":"abcdefgh","ok":true,"no":null}') item"#;
-    assert_eq!(answer(&client, setup).await, "");
+    assert_eq!(answer(&client, LARGE_JSON).await, "");
     let mut failed = Vec::new();
     for text in ON_LARGE_JSON {
         let found = answer(&client, text).await;
@@ -280,6 +284,55 @@ async fn json_of_many_small_objects_is_searched_and_converted() {
         let text = format!("SELECT {function}(jsonb_build_array(v), {repeated}) FROM j");
         assert_eq!(answer(&client, &text).await, "53200", "{text}");
     }
+}
+
+#[tokio::test]
+async fn json_paths_count_what_they_copy_and_not_what_they_share() {
+    let server = Capped::start(1024).await;
+    let client = server.connect().await;
+    assert_eq!(answer(&client, LARGE_JSON).await, "");
+    let repeated = format!("[{}0]", "0, ".repeat(100));
+    for (function, path) in [
+        ("query_first", format!("${repeated}.keyvalue()")),
+        ("exists", format!("$ ? (exists(@.keyvalue(){repeated}))")),
+    ] {
+        let call = format!("jsonb_path_{function}(jsonb_build_object('a', v), '{path}', silent => true)");
+        let text = format!("SELECT {call} IS NULL FROM j");
+        let error = client.simple_query(&text).await.unwrap_err();
+        // The guard on the resident memory has the same code.
+        let error = error.as_db_error().unwrap();
+        assert_eq!(error.code().code(), "53200", "{text}");
+        assert!(!error.message().contains("the server uses"), "{error:?}");
+    }
+    let nested = r#"(repeat('[', 30) || '"' || repeat('x', 10000000) || '"' || repeat(']', 30))::jsonb"#;
+    let text = format!("SELECT count(*) FROM jsonb_path_query({nested}, 'strict $.**')");
+    assert_eq!(answer(&client, &text).await, "31");
+    // Printed, the string is no longer shared.
+    let text = format!("SELECT length(jsonb_path_query_array({nested}, 'strict $.**')::text)");
+    assert_eq!(answer(&client, &text).await, "53200");
+}
+
+#[tokio::test]
+async fn json_of_many_small_objects_is_sorted_and_sent_in_a_record() {
+    let server = Capped::spilling(1024, 600 << 20).await;
+    let client = server.connect().await;
+    assert_eq!(answer(&client, LARGE_JSON).await, "");
+    let mut failed = Vec::new();
+    for (text, start) in [
+        ("SELECT v FROM j ORDER BY v", "[{"),
+        ("SELECT v FROM j ORDER BY jsonb_typeof(v)", "[{"),
+        ("SELECT j FROM j", "(1,"),
+        ("SELECT j::text FROM j", "(1,"),
+    ] {
+        let found = answer(&client, text).await;
+        failed.extend((!found.starts_with(start)).then_some((text, found)));
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
+    // A merge has several of them in memory.
+    let merged = "SELECT count(v) FROM (SELECT v FROM j, generate_series(1, 3) g ORDER BY -g OFFSET 0) x";
+    assert_eq!(answer(&client, merged).await, "3");
+    let found = answer(&client, &merged.replace('3', "8")).await;
+    assert!(["8", "53200"].contains(&found.as_str()), "{found}");
 }
 
 #[tokio::test]

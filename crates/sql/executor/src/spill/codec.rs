@@ -46,6 +46,11 @@ pub(super) fn decode(bytes: &mut &[u8]) -> SqlResult<Option<Row>> {
     Ok(Some(row))
 }
 
+/// Whether [`decode`] would return a row.
+pub(super) fn has_row(bytes: &[u8]) -> bool {
+    split(bytes).is_some()
+}
+
 fn split(bytes: &[u8]) -> Option<(usize, &[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (width, rest) = rest.split_first_chunk()?;

@@ -49,7 +49,12 @@ impl Tape {
                 held.set(2 * (buffer.len() + len))?;
                 buffer.extend_from_slice(&self.spill.load(*offset, *len).await?);
                 let mut rest = buffer.as_slice();
+                // A long row can take many times its stored form.
+                let is_long = rest.len() > 2 * BLOCK_BYTES && codec::has_row(rest);
+                let mut decoding_bytes = if is_long { self.widest_bytes } else { 0 };
+                held.add(decoding_bytes)?;
                 while let Some(row) = codec::decode(&mut rest)? {
+                    held.release(std::mem::take(&mut decoding_bytes));
                     batch.add(row, &mut out).await?;
                 }
                 if rest.len() < buffer.len() {
@@ -92,9 +97,15 @@ impl TapeWriter {
 
     /// Appends a row. Returns whether there is something for [`Spill::flush`].
     pub(crate) fn push<'a>(&mut self, row: impl Iterator<Item = &'a Datum> + Clone) -> SqlResult<bool> {
-        let row_bytes = row.clone().map(size::heap).fold(0, usize::saturating_add);
-        let bytes = row_bytes.saturating_add(self.buffer.len()).saturating_mul(2);
-        self.held.set(bytes.max(self.held.bytes()))?;
+        let (mut row_bytes, mut buffer_bytes) = (0_usize, self.buffer.len());
+        for value in row.clone() {
+            let bytes = size::heap(value);
+            row_bytes = row_bytes.saturating_add(bytes);
+            buffer_bytes = buffer_bytes.saturating_add(size::flattened(value, bytes));
+        }
+        // The buffer grows by doubling.
+        self.held
+            .set(buffer_bytes.saturating_mul(2).max(self.held.bytes()))?;
         codec::encode(row, &mut self.buffer)?;
         self.tape.len += 1;
         self.tape.widest_bytes = self.tape.widest_bytes.max(row_bytes);

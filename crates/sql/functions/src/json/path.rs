@@ -3,10 +3,12 @@
 //! | module | purpose |
 //! |---|---|
 //! | `evaluate`, `operations` | the values that it leads to |
+//! | `copies` | the memory of those that it makes |
 //! | `moments`, `identities` | `.datetime()` and `.keyvalue()` |
 //!
 //! With the parameter `TZ`, comparisons may use the session's time zone.
 
+mod copies;
 mod evaluate;
 mod identities;
 mod moments;
@@ -22,6 +24,7 @@ use crate::Rows;
 use crate::args::opaque;
 use crate::regex::{Compiled, compile};
 use crate::regex_syntax::Options;
+use copies::Copies;
 use evaluate::{Evaluation, Failure, Goal, Items, MAX_VISITS, evaluate};
 use identities::Identities;
 use meridian_sql_types::memory::size;
@@ -104,6 +107,7 @@ fn with_items<const TZ: bool, T>(
         patterns: &prepared.patterns,
         visits: Cell::new(MAX_VISITS),
         identities: Identities::default(),
+        copies: Copies::default(),
     };
     let mut items = Vec::new();
     let has_failed = match evaluate(
@@ -124,6 +128,7 @@ fn with_items<const TZ: bool, T>(
         Err(Failure::Data(_)) if is_silent(args) => true,
         Err(Failure::Data(error) | Failure::Query(error)) => return Err(error),
     };
+    evaluation.copies.release();
     convert(items, has_failed)
 }
 
@@ -140,20 +145,30 @@ fn values<const TZ: bool>(
     limit: usize,
     count: impl FnOnce(usize) -> SqlResult<()>,
 ) -> SqlResult<Vec<Json>> {
-    // For the lists of parts on the way, and for what `.keyvalue()` copies.
+    let args_bytes = args.iter().map(size::heap).fold(0, usize::saturating_add);
+    // For the lists of parts on the way.
     let mut evaluating = context.memory.scratch();
-    evaluating.add(args.iter().map(size::heap).fold(0, usize::saturating_add))?;
+    evaluating.add(args_bytes)?;
     with_items::<TZ, _>(context, args, Goal::Values, |mut items, _| {
         drop(evaluating);
         items.truncate(limit);
-        let mut bytes = size::buffer(&items);
+        // Copies share the strings of the arguments. These count once, as they may outlive them.
+        let (mut bytes, mut shared_bytes) = (size::buffer(&items), 0);
         for item in &items {
-            bytes += size::tree(item);
+            let own_bytes = match item {
+                // A method has made it.
+                Cow::Owned(Json::String(text)) if Arc::strong_count(text) == 1 => size::tree(item),
+                _ => size::cloned(item),
+            };
+            bytes += own_bytes;
+            if shared_bytes < args_bytes {
+                shared_bytes += size::tree(item).saturating_sub(own_bytes);
+            }
             if bytes > context.memory.statement_limit() {
                 break;
             }
         }
-        count(bytes)?;
+        count(bytes.saturating_add(shared_bytes.min(args_bytes)))?;
         let result =
             |item: Cow<'_, Json>| Moment::of(&item).map_or_else(|| item.into_owned(), Moment::to_json);
         Ok(items.into_iter().map(result).collect())
@@ -190,7 +205,7 @@ pub fn query<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Row
     let values = values::<TZ>(context, args, usize::MAX, |bytes| held.add(bytes))?;
     Ok(Box::new(values.into_iter().map(move |value| {
         // The reader of the row counts it from here on.
-        held.release(size::tree(&value));
+        held.release(size::cloned(&value));
         datum(value).map(|value| vec![value])
     })))
 }

@@ -80,7 +80,20 @@ pub fn heap(value: &Datum) -> usize {
     }
 }
 
-/// What a copy of a tree of jsonb, or of a part of one, allocates.
+/// What a clone of jsonb allocates. It shares its strings and keys with the original.
+pub fn cloned(json: &Json) -> usize {
+    tick(4);
+    match json {
+        Json::Null | Json::Bool(_) | Json::String(_) => 0,
+        Json::Number(number) => number_heap(number),
+        Json::Array(values) => allocated(size_of_val(&**values)) + values.iter().map(cloned).sum::<usize>(),
+        Json::Object(pairs) => {
+            allocated(size_of_val(&**pairs)) + pairs.iter().map(|(_, value)| cloned(value)).sum::<usize>()
+        }
+    }
+}
+
+/// What a tree of jsonb, or a part of one, has allocated, with its strings.
 pub fn tree(json: &Json) -> usize {
     let mut walk = Walk {
         bytes: 0,
@@ -138,6 +151,7 @@ pub fn sent_row(row: &[Datum], context: Option<&Context>) -> usize {
         (Some(long), _) => long.bytes(),
         // Its text grows by doubling, and is sent from there.
         (None, Datum::Jsonb(_)) if is_plain => flattened(value, written(value, 0)).saturating_mul(2),
+        (None, _) if is_plain => flattened(value, written(value, 0)).saturating_mul(COPIES),
         (None, _) => written(value, 0).saturating_mul(COPIES),
     };
     row.iter().map(sent).fold(0, usize::saturating_add)
@@ -168,23 +182,42 @@ pub fn stored_row(row: &[Datum]) -> usize {
 }
 
 /// Lowers a bound for a value that is only printed or stored. Large jsonb is then far smaller than
-/// a copy of its tree.
+/// a copy of its tree, also as a field of a record.
 #[inline]
-fn flattened(value: &Datum, bound: usize) -> usize {
+pub fn flattened(value: &Datum, bound: usize) -> usize {
     match value {
-        Datum::Jsonb(json) if (LARGE_TREE..TOO_LARGE).contains(&bound) => flat_json(json).min(bound),
+        _ if !(LARGE_TREE..TOO_LARGE).contains(&bound) => bound,
+        Datum::Jsonb(json) => flat_json(json).min(bound),
+        Datum::Record(fields) => flat_record(fields).min(bound),
         _ => bound,
     }
 }
 
+/// An upper bound on both the text and the stored form of a record.
+fn flat_record(fields: &[Datum]) -> usize {
+    let field = |field: &Datum| match field {
+        Datum::Jsonb(json) => flat(json, true),
+        _ => written(field, 1),
+    };
+    // For the punctuation, and for short values that have allocated nothing.
+    let frames = (fields.len() + 1) * size_of::<Datum>();
+    fields.iter().map(field).fold(frames, usize::saturating_add)
+}
+
 /// An upper bound on both the text and the stored form of jsonb.
 pub fn flat_json(json: &Json) -> usize {
-    /// Punctuation, or a tag and a length.
+    flat(json, false)
+}
+
+/// `is_quoted`: whether the quotes and backslashes of its text are doubled.
+fn flat(json: &Json, is_quoted: bool) -> usize {
+    /// Punctuation, even with doubled quotes, or a tag and a length.
     const FRAME: usize = 8;
+    let doubled = usize::from(is_quoted);
     let escaped = |text: &str| -> usize {
         let lengths = text.bytes().paced().map(|byte| match byte {
-            b'"' | b'\\' | b'\n' => 2_usize,
-            ..b' ' => 6,
+            b'"' | b'\\' | b'\n' => 2 + 2 * doubled,
+            ..b' ' => 6 + doubled,
             _ => 1,
         });
         lengths.sum()
@@ -197,10 +230,10 @@ pub fn flat_json(json: &Json) -> usize {
             usize::try_from(digits.bits() / 3 + scale.unsigned_abs()).unwrap_or(MAX_WALKED)
         }
         Json::String(text) => escaped(text),
-        Json::Array(values) => values.iter().map(flat_json).sum(),
+        Json::Array(values) => values.iter().map(|value| flat(value, is_quoted)).sum(),
         Json::Object(pairs) => pairs
             .iter()
-            .map(|(key, value)| FRAME + escaped(key) + flat_json(value))
+            .map(|(key, value)| FRAME + escaped(key) + flat(value, is_quoted))
             .sum(),
     };
     FRAME + content
@@ -257,6 +290,10 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
             return heap(argument).saturating_mul(2);
         }
         Datum::Jsonb(_) if name.is_empty() => flattened(argument, written(argument, u32::from(is_json))),
+        // A cast prints the jsonb in it. Giving it types for a client does not touch that.
+        Datum::Record(_) if matches!(name, "" | "with types") && !is_json => {
+            flattened(argument, written(argument, 0))
+        }
         _ => {
             let bound = written(argument, u32::from(is_json));
             let is_large = (LARGE_TREE..TOO_LARGE).contains(&bound);
@@ -490,6 +527,9 @@ impl Walk {
     }
 
     fn json(&mut self, json: &Json, quotings: u32, depth: usize) {
+        if self.bytes > MAX_WALKED {
+            return;
+        }
         tick(json.steps());
         if self.is_written {
             // `jsonb_pretty` indents.
@@ -554,6 +594,7 @@ mod tests {
                 &format!("[{}1e900]", r#"{"a\"": "\u0001"}, "#.repeat(100)),
                 Oid::JSONB,
             ),
+            parse(&format!(r#"["{}"]"#, r#"\"\\\n"#.repeat(500)), Oid::JSONB),
             parse(&"ab".repeat(500), Oid::BYTEA),
             Datum::text("\"\\".repeat(500)),
         ];

@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use bigdecimal::ToPrimitive;
 
+use super::copies::Copies;
 use super::identities::Identities;
 use super::moments::{self, string};
 use super::operations::{calculate, call, compare, signed};
 use crate::regex::Compiled;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::json;
 use meridian_sql_types::types::jsonpath::tree::{Method, Node, Path, Step};
@@ -60,6 +62,13 @@ pub struct Evaluation<'a> {
     pub visits: Cell<usize>,
     /// For `.keyvalue()`.
     pub identities: Identities,
+    /// The memory of what `.keyvalue()` makes, and of copies of that.
+    pub copies: Copies,
+}
+
+thread_local! {
+    /// The keys that all results of `.keyvalue()` share.
+    static PAIR_KEYS: [Arc<str>; 3] = ["id", "key", "value"].map(Arc::from);
 }
 
 /// What the parts of a path refer to.
@@ -127,10 +136,14 @@ fn children(item: Cow<'_, Json>) -> Items<'_> {
     }
 }
 
-fn member<'a>(item: &Cow<'a, Json>, key: &str) -> Option<Cow<'a, Json>> {
+fn member<'a>(item: Cow<'a, Json>, key: &str) -> Option<Cow<'a, Json>> {
     match item {
         Cow::Borrowed(Json::Object(pairs)) => json::field(pairs, key).map(Cow::Borrowed),
-        Cow::Owned(Json::Object(pairs)) => json::field(pairs, key).cloned().map(Cow::Owned),
+        Cow::Owned(Json::Object(pairs)) => {
+            tick(pairs.len());
+            let pair = pairs.into_iter().find(|(name, _)| **name == *key);
+            pair.map(|(_, value)| Cow::Owned(value))
+        }
         _ => None,
     }
 }
@@ -141,6 +154,22 @@ fn element<'a>(item: &Cow<'a, Json>, at: usize) -> Option<Cow<'a, Json>> {
         Cow::Borrowed(Json::Array(values)) => values.get(at).map(Cow::Borrowed),
         Cow::Owned(Json::Array(values)) => values.get(at).cloned().map(Cow::Owned),
         other => (at == 0).then(|| other.clone()),
+    }
+}
+
+/// What a clone of an item allocates.
+fn owned_bytes(item: &Cow<'_, Json>) -> usize {
+    match item {
+        Cow::Borrowed(_) => 0,
+        Cow::Owned(value) => size::cloned(value),
+    }
+}
+
+/// What [`element`] allocates.
+fn element_bytes(item: &Cow<'_, Json>, at: usize) -> usize {
+    match item {
+        Cow::Owned(Json::Array(values)) => values.get(at).map_or(0, size::cloned),
+        other => owned_bytes(other),
     }
 }
 
@@ -213,6 +242,23 @@ impl<'a> Scope<'a> {
         Ok(())
     }
 
+    /// Counts a copy before it is made. No mode hides a lack of memory.
+    fn count(self, bytes: usize) -> Outcome {
+        let Evaluation { copies, context, .. } = self.evaluation;
+        copies.add(bytes, context).map_err(Failure::Query)
+    }
+
+    /// Takes a step that may [count](Self::count) copies. Only those in `found` outlive it.
+    fn copying(self, found: &mut Items<'a>, step: impl FnOnce(&mut Items<'a>) -> Outcome) -> Outcome {
+        let copies = &self.evaluation.copies;
+        let (before, known) = (copies.bytes(), found.len());
+        let outcome = step(found);
+        if copies.bytes() > before {
+            copies.lower_to(before + found.iter().skip(known).map(owned_bytes).sum::<usize>());
+        }
+        outcome
+    }
+
     fn variable(self, name: &str) -> Result<Cow<'a, Json>, Failure> {
         let value = match self.variables {
             Json::Object(pairs) => json::field(pairs, name),
@@ -255,6 +301,7 @@ impl<'a> Scope<'a> {
             return Ok(());
         };
         let is_array = matches!(*item, Json::Array(_));
+        let is_object = matches!(*item, Json::Object(_));
         let takes_elements = match step {
             Step::Key(_) | Step::AnyKey | Step::Filter(_) | Step::KeyValue | Step::Datetime(_) => true,
             Step::Method(method) => !matches!(method, Method::Size | Method::Type),
@@ -264,10 +311,10 @@ impl<'a> Scope<'a> {
             return self.follow_all(elements(item), steps, false, found);
         }
         match step {
-            Step::Key(key) => match member(&item, key) {
+            Step::Key(key) => match member(item, key) {
                 Some(value) => self.follow(value, rest, self.is_lax, found),
                 None if self.skips_missing => Ok(()),
-                None if matches!(*item, Json::Object(_)) => fail(
+                None if is_object => fail(
                     state::SQL_JSON_MEMBER_NOT_FOUND,
                     format!("JSON object does not contain key \"{key}\""),
                 ),
@@ -276,9 +323,7 @@ impl<'a> Scope<'a> {
                     "jsonpath member accessor can only be applied to an object",
                 ),
             },
-            Step::AnyKey if matches!(*item, Json::Object(_)) => {
-                self.follow_all(children(item), rest, self.is_lax, found)
-            }
+            Step::AnyKey if is_object => self.follow_all(children(item), rest, self.is_lax, found),
             Step::AnyKey if self.skips_missing => Ok(()),
             Step::AnyKey => fail(
                 state::SQL_JSON_OBJECT_NOT_FOUND,
@@ -298,19 +343,24 @@ impl<'a> Scope<'a> {
                     skips_missing: true,
                     ..self
                 };
-                scope.descend(item, *first, *last, rest, found)
+                self.copying(found, |found| scope.descend(item, *first, *last, rest, found))
             }
             Step::Filter(condition) => {
                 let scope = Scope {
                     current: &item,
                     ..self
                 };
-                if scope.test(condition)? == Some(true) {
+                let before = self.evaluation.copies.bytes();
+                let result = scope.test(condition)?;
+                self.evaluation.copies.lower_to(before);
+                if result == Some(true) {
                     self.follow(item, rest, self.is_lax, found)?;
                 }
                 Ok(())
             }
-            Step::KeyValue => self.follow_all(self.pairs(&item)?, rest, self.is_lax, found),
+            Step::KeyValue => self.copying(found, |found| {
+                self.follow_all(self.pairs(&item)?, rest, self.is_lax, found)
+            }),
             Step::Datetime(template) => {
                 // Reading a date takes as long as many other steps.
                 self.visit(10)?;
@@ -334,13 +384,13 @@ impl<'a> Scope<'a> {
         };
         let id = self.evaluation.identities.of(object, [self.root, self.variables]);
         let pair = |(key, value): &(Arc<str>, Json)| {
-            Cow::Owned(Json::Object(vec![
-                ("id".into(), Json::Number(id.into())),
-                ("key".into(), Json::String(key.clone())),
-                ("value".into(), value.clone()),
-            ]))
+            let values = [Json::Number(id.into()), Json::String(key.clone()), value.clone()];
+            Json::Object(PAIR_KEYS.with(Clone::clone).into_iter().zip(values).collect())
         };
-        Ok(pairs.iter().map(pair).collect())
+        let frame_bytes = size::cloned(&pair(&(PAIR_KEYS.with(|[key, ..]| key.clone()), Json::Null)));
+        // The list of the object is as long as that of the results.
+        self.count(size::cloned(object).saturating_add(pairs.len().saturating_mul(frame_bytes)))?;
+        Ok(pairs.iter().map(pair).map(Cow::Owned).collect())
     }
 
     fn follow_all(
@@ -370,7 +420,8 @@ impl<'a> Scope<'a> {
         let mut open = vec![(item, 0)];
         while let Some((item, level)) = open.pop() {
             self.visit(1)?;
-            let parts = if level < last {
+            let parts = if level < last && is_container(&item) {
+                self.count(owned_bytes(&item))?;
                 children(item.clone())
             } else {
                 Vec::new()
@@ -411,10 +462,11 @@ impl<'a> Scope<'a> {
                     "jsonpath array subscript is out of bounds",
                 );
             }
-            for at in from.max(0)..(to + 1).min(end) {
-                if let Some(item) = usize::try_from(at).ok().and_then(|at| element(&item, at)) {
-                    self.follow(item, steps, self.is_lax, found)?;
-                }
+            for at in (from.max(0)..(to + 1).min(end)).filter_map(|at| usize::try_from(at).ok()) {
+                self.copying(found, |found| {
+                    self.count(element_bytes(&item, at))?;
+                    element(&item, at).map_or(Ok(()), |item| self.follow(item, steps, self.is_lax, found))
+                })?;
             }
         }
         Ok(())
@@ -537,6 +589,7 @@ mod tests {
                 patterns: &[],
                 visits: Cell::new(visits),
                 identities: Identities::default(),
+                copies: Copies::default(),
             };
             evaluate(
                 &path,

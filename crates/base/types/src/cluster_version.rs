@@ -54,8 +54,10 @@ impl ClusterVersion {
     pub const WIDER_LIMITS: Self = Self(15);
     /// SQL nodes tell all rows apart in their locks, also by long or changed primary keys.
     pub const ROW_IDENTITY: Self = Self(16);
+    /// SQL nodes read all layers of a table, so large commits do not wait for each other's folds.
+    pub const SHARED_LAYERS: Self = Self(17);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::ROW_IDENTITY;
+    pub const SUPPORTED: Self = Self::SHARED_LAYERS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -280,6 +280,10 @@ pub enum Rule {
     LayerRevoked,
     /// SQL: whoever checks a staged marker revokes the announcement of its layer.
     StagedMarker,
+    /// SQL: a publisher first folds the blocks of other layers that have its staged keys.
+    StagedBlocks,
+    /// SQL: a publication revokes the announcements of the layers that have one of its staged keys.
+    StagedRevoked,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
     /// R29a: no index takes an id whose entries are marked as garbage.
@@ -364,7 +368,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 160] = [
+    pub const ALL: [Self; 162] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -485,6 +489,8 @@ impl Rule {
         Self::LayerBlocks,
         Self::LayerRevoked,
         Self::StagedMarker,
+        Self::StagedBlocks,
+        Self::StagedRevoked,
         Self::FoldTime,
         Self::MarkedIndexId,
         Self::ReadHorizon,
@@ -650,6 +656,8 @@ impl Rule {
             Self::LayerBlocks => "layer-blocks",
             Self::LayerRevoked => "layer-revoked",
             Self::StagedMarker => "staged-marker",
+            Self::StagedBlocks => "staged-blocks",
+            Self::StagedRevoked => "staged-revoked",
             Self::FoldTime => "fold-time",
             Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",

@@ -66,6 +66,8 @@ pub enum Feature {
     DirectWrites,
     /// Each row has guards and markers of its own, and a changed primary key leaves a pointer.
     RowIdentity,
+    /// A table can have several layers.
+    SharedLayers,
 }
 
 impl Feature {
@@ -96,6 +98,7 @@ impl Feature {
             Self::LargeData => ClusterVersion::LARGE_DATA,
             Self::OrderedLayers | Self::WiderLimits | Self::DirectWrites => ClusterVersion::WIDER_LIMITS,
             Self::RowIdentity => ClusterVersion::ROW_IDENTITY,
+            Self::SharedLayers => ClusterVersion::SHARED_LAYERS,
         }
     }
 

@@ -21,6 +21,7 @@ mod passing;
 mod progress;
 mod publications;
 mod references;
+mod sharing;
 mod unpublished;
 mod validate;
 mod waits;
@@ -47,6 +48,7 @@ pub(crate) use self::outbox::OUTBOX;
 use self::partition::{PartitionedWrites, Staged};
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
+use self::sharing::Overlaps;
 pub(crate) use self::unpublished::{Unpublished, around};
 use self::validate::{Footprint, Horizon};
 use self::waits::Waits;
@@ -106,6 +108,9 @@ struct Commit {
     announcement: Announcement,
     /// How often it has announced its layer.
     announcements: usize,
+    overlaps: Overlaps,
+    /// The numbers of the layers that have none of its own writes and checks any more.
+    passed_layers: Vec<u32>,
     /// Others have written the tables of its layer.
     has_met_writers: bool,
     waits: Waits,
@@ -258,6 +263,8 @@ impl Commit {
             needs_storage: false,
             announcement: Announcement::Absent,
             announcements: 0,
+            overlaps: Overlaps::new(),
+            passed_layers: Vec::new(),
             has_met_writers: false,
             waits: Waits::default(),
             refusals: Refusals::default(),
@@ -417,13 +424,23 @@ impl Commit {
             self.snapshot = self.next_snapshot().await?;
             self.has_advanced = true;
             self.note_revocation();
-            if let Some(obstacle) = self.obstacle().await? {
+            if is_unfenced && self.announcement == Announcement::Absent {
+                // The next announcement needs its turn.
+                continue;
+            }
+            let must_compare = self.must_compare();
+            // Other layers of its tables are searched after the announcement, without its fences.
+            if !must_compare && let Some(obstacle) = self.obstacle().await? {
                 self.fold(obstacle).await?;
                 continue;
             }
             self.check_leases().await?;
-            self.needs_storage |= self.is_old();
+            self.has_met_writers |= must_compare;
+            self.needs_storage |= must_compare || self.is_old();
             if self.needs_storage && self.announce().await? {
+                continue;
+            }
+            if self.meets_other_layers().await? {
                 continue;
             }
             if std::mem::take(&mut self.needs_storage) && self.snapshot.has_layers {

@@ -10,13 +10,13 @@
 //!
 //! Readers merge the layers of their snapshot over the tables, so a fold changes no result. Every
 //! transaction that writes or checks a table checks its fence, and does not commit from a snapshot
-//! in which a block has one of its keys. A table has one layer at most.
+//! in which a block has one of its keys. Below cluster version 17, a table has one layer at most.
 //! Many keys are staged in one block, so that the store handles each key only once, in the fold.
 //!
 //! | key | value |
 //! |---|---|
 //! | [`keys::layers`] | the format (1); in format 2, how many of the first layers are only announced; for each layer its number, its pages, how many tables, their storage |
-//! | [`keys::fence`] | the number of the table's last layer; once that is removed, a timestamp (8) after its fold |
+//! | [`keys::fence`] | the number of the layer that was last published or removed; after a removal, also a timestamp (8) after its fold |
 //! | index 1 of the number, block, part (1) | a part of a [block](crate::block) |
 //! | index 2 of the number, page | for each block its keys, raw and stored bytes, and its first and last key with their lengths |
 //! | index 3 of the number | empty; a busy process asks the fold to give way |
@@ -47,7 +47,7 @@ const PAGES: u32 = 2;
 const BUSY: u32 = 3;
 /// A block with a value of the largest size exceeds that size.
 const PART_BYTES: usize = 768 << 10;
-/// A process caches the directories of so many layers.
+/// Beyond so many directories, a process forgets those of layers that are no longer listed.
 const KEPT_DIRECTORIES: usize = 4;
 
 /// A staged or published layer.
@@ -160,7 +160,7 @@ fn decode_info(page: &mut Bytes) -> Option<BlockInfo> {
     })
 }
 
-/// The directories of the newest layers that a process has read. They never change.
+/// The directories of the layers that a process has read lately. They never change.
 #[derive(Default)]
 pub(crate) struct Directories(Mutex<BTreeMap<u32, Arc<[BlockInfo]>>>);
 
@@ -171,7 +171,10 @@ impl Directories {
             return Ok(known.clone());
         }
         let mut directory = Vec::new();
-        for page in txn.get(layer.page_keys().collect(), false).await? {
+        let wanted = layer.page_keys().chain([keys::layers()]).collect();
+        let mut pages = txn.get(wanted, false).await?;
+        let list = List::decode(pages.pop().flatten().as_ref())?;
+        for page in pages {
             let mut page = page.ok_or_else(|| damaged("a page of a directory is missing"))?;
             while !page.is_empty() {
                 directory.push(decode_info(&mut page).ok_or_else(|| damaged("a directory is cut short"))?);
@@ -179,7 +182,8 @@ impl Directories {
         }
         let (directory, mut known) = (Arc::<[_]>::from(directory), self.0.lock());
         if known.len() >= KEPT_DIRECTORIES {
-            known.pop_first();
+            let listed = || list.published.iter().chain(&list.announced);
+            known.retain(|number, _| listed().any(|layer| layer.number == *number));
         }
         known.insert(layer.number, directory.clone());
         Ok(directory)

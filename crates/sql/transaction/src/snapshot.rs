@@ -182,18 +182,20 @@ impl Snapshot {
             .collect()
     }
 
-    /// The layer of the table to which a key belongs.
-    pub(crate) async fn layer_of(&self, shared: &Transactions, key: &[u8]) -> SqlResult<Option<Arc<Run>>> {
-        let covers = |layer: &&Layer| keys::storage(key).is_some_and(|storage| layer.covers(storage));
-        let Some(layer) = self
-            .layers
-            .iter()
-            .find(covers)
-            .filter(|_| !is_broken(Rule::LayerRead))
-        else {
-            return Ok(None);
-        };
-        self.run_of(shared, layer).await.map(Some)
+    /// The layers of the table to which a key belongs. No two of them have the same key.
+    pub(crate) async fn layers_of(
+        &self,
+        shared: &Transactions,
+        key: &[u8],
+    ) -> SqlResult<SmallVec<[Arc<Run>; 2]>> {
+        let mut runs = SmallVec::new();
+        for layer in &self.layers {
+            if keys::storage(key).is_some_and(|storage| layer.covers(storage)) && !is_broken(Rule::LayerRead)
+            {
+                runs.push(self.run_of(shared, layer).await?);
+            }
+        }
+        Ok(runs)
     }
 
     /// The blocks that a published or announced layer has in this snapshot.
@@ -305,14 +307,15 @@ impl Snapshot {
         order.sort_unstable();
         let mut versions = Vec::new();
         for (key, value) in order {
-            if let Some(run) = self.layer_of(shared, key).await?
-                && let Some(index) = run.find_key(key, hash(key))
-            {
-                run.versions(index, key, &mut versions).await?;
-                if let Some(version) = versions.pop() {
-                    *value = version.value;
+            for run in self.layers_of(shared, key).await? {
+                if let Some(index) = run.find_key(key, hash(key)) {
+                    run.versions(index, key, &mut versions).await?;
                 }
             }
+            if let Some(version) = versions.pop() {
+                *value = version.value;
+            }
+            versions.clear();
         }
         Ok(found)
     }

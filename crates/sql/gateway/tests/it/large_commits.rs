@@ -338,39 +338,41 @@ async fn lock_timeout_does_not_fail_a_schema_change_on_the_fold_of_its_backfill(
 }
 
 #[tokio::test]
-async fn lock_timeout_ends_the_wait_of_a_commit_for_a_fold_only_if_its_locks_stop_writers() {
+async fn lock_timeout_ends_the_wait_of_a_commit_for_a_fold_if_its_locks_stop_writers() {
     let (mut cluster, _, b) = Cluster::open("").await;
     let loader = cluster.connect_without_folds("").await;
-    let observer = ClientStore::new(cluster.servers[1].store());
-    let cases = [
-        (
-            "SELECT pg_advisory_xact_lock(1); UPDATE t SET n = 2 WHERE id <= 30",
-            "",
-        ),
-        (
-            "SELECT pg_advisory_xact_lock(1); ALTER TABLE t ADD more int",
-            "error 55P03",
-        ),
-        // This commit is cautious, and locks only after a refusal.
-        ("ALTER TABLE t ADD more int", "error 55P03"),
-    ];
-    for (round, (statements, expected)) in (1..).zip(cases) {
-        rows(&b, &format!("BEGIN; {statements}; SET LOCAL lock_timeout = 1")).await;
+    // The second commit is cautious, and locks only after a refusal.
+    for (round, first) in [(1, "SELECT pg_advisory_xact_lock(1);"), (2, "")] {
+        let change = format!("BEGIN; {first} ALTER TABLE t ADD more int; SET LOCAL lock_timeout = 1");
+        rows(&b, &change).await;
         let load = format!("INSERT INTO t SELECT {round}000 + generate_series(1, 100)");
         rows(&loader, &load).await;
         let fold = cluster.stall_awaited_fold().await;
-        let resume = async {
-            await_waiters(&observer, 1).await;
-            // Longer than the timeout. If that is to end the wait, this only ends a failed test.
-            let millis = if expected.is_empty() { 20 } else { 30_000 };
-            tokio::time::sleep(Duration::from_millis(millis)).await;
-            fold.unlock_all().await;
-            std::future::pending().await
-        };
-        let found = tokio::select! { found = answer(&b, "COMMIT") => found, never = resume => never };
-        assert_eq!(found, expected, "{statements}");
+        // This timeout only ends a failed test.
+        let found = tokio::time::timeout(Duration::from_secs(30), answer(&b, "COMMIT")).await;
+        assert_eq!(found.unwrap(), "error 55P03", "{first}");
         fold.unlock_all().await;
         cluster.engine.fold_layers().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn large_commits_pass_an_unfolded_layer_of_their_table() {
+    for parameters in ["", READ_COMMITTED] {
+        let (mut cluster, _, b) = Cluster::open(parameters).await;
+        let loader = cluster.connect_without_folds(parameters).await;
+        let insert =
+            |ids: &str, n: i32| format!("INSERT INTO t SELECT g, g, {n} FROM generate_series({ids}) g");
+        rows(&loader, &insert("1001, 1100", 2)).await;
+        rows(&b, &insert("1101, 1200", 3)).await;
+        rows(&b, "UPDATE t SET n = n + 1 WHERE id BETWEEN 1091 AND 1110").await;
+        let twin = "INSERT INTO t SELECT g + 2000, g, 1 FROM generate_series(970, 1001) g";
+        assert_eq!(answer(&b, twin).await, "error 23505");
+        assert!(has_layer(&ClientStore::new(cluster.servers[1].store())).await);
+        assert_eq!(rows(&b, SUMS).await, ["400|720"]);
+        assert_eq!(rows(&b, "SELECT count(*) FROM t WHERE n = 3").await, ["100"]);
+        cluster.assert_clean().await;
+        assert_eq!(rows(&b, SUMS).await, ["400|720"]);
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! The fences make every later writer of the tables see the announcement. One that writes a staged
 //! key or checks a staged marker *revokes* it. So the first to commit wins, and only other
-//! publishers wait for the validation.
+//! publishers wait for the validation, if it keeps its turn.
 
 use std::sync::Arc;
 
@@ -30,11 +30,19 @@ use crate::run::Run;
 /// After so many, a publisher validates with its fences locked, so that others cannot starve it.
 const MAX_ANNOUNCEMENTS: usize = 8;
 
+/// A publisher gives up its turn during the validations of so many announcements. Then it keeps
+/// it, so that other layers cannot use up the rest.
+const ANNOUNCEMENTS_WITHOUT_TURN: usize = MAX_ANNOUNCEMENTS / 2;
+/// A layer with the keys of at most so many commits keeps its turn, because its validation is short.
+const SHORT_LAYER_COMMITS: usize = 4;
+
 /// The state of a commit's own announcement, as of the snapshot of its next attempt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Announcement {
     Absent,
     Listed,
+    /// It knows the blocks of earlier layers that have its [staged keys](super::sharing).
+    Compared,
     /// No staged key has changed, and that holds for as long as the announcement is listed.
     Validated,
 }
@@ -58,10 +66,19 @@ impl Commit {
         self.waits.admit_writers().await;
         self.announcements += 1;
         self.announcement = Announcement::Listed;
-        announce(&self.workspace.shared, &layer).await.map(|()| true)
+        announce(&self.workspace.shared, &layer).await?;
+        let short_keys = SHORT_LAYER_COMMITS * self.workspace.shared.resources.thresholds.commit_keys;
+        if self.announcements <= ANNOUNCEMENTS_WITHOUT_TURN
+            && self
+                .sharable_layer()
+                .is_some_and(|staged| staged.keys > short_keys)
+        {
+            self.waits.give_up_turns().await;
+        }
+        Ok(true)
     }
 
-    fn may_announce(&self, layer: &Layer) -> bool {
+    pub(super) fn may_announce(&self, layer: &Layer) -> bool {
         // A check of these keys would conflict with the announcement itself.
         let mut written = layer
             .tables
@@ -104,7 +121,14 @@ impl Commit {
             }
         }
         match self.own_layer() {
-            Some(own) => list.published.push(own.clone()),
+            Some(own) => {
+                let is_shared = list.published.iter().any(|layer| self.shares_table_with(layer));
+                assert!(
+                    !is_shared || self.announcement == Announcement::Validated || is_broken(Rule::LayerFence),
+                    "a layer is published beside another one whose keys it does not know"
+                );
+                list.published.push(own.clone());
+            }
             None if revoked.is_empty() => return Ok(false),
             // A commit that is refused, as for the publisher's row lock, should revoke nothing.
             None if self.touched.is_empty() && has_room(writes) => {}
@@ -115,7 +139,7 @@ impl Commit {
     }
 
     async fn must_revoke(&self, layer: &Layer) -> SqlResult<bool> {
-        if self.own_layer().is_some_and(|own| own.shares_table_with(layer)) {
+        if self.own_layer() == Some(layer) || self.shares_table_with(layer) && !self.is_apart_from(layer) {
             return Ok(true);
         }
         if !self.footprint.meets(layer) || is_broken(Rule::LayerRevoked) {

@@ -36,6 +36,8 @@ pub(super) struct Staged {
     /// The row keys of each of its tables, with the earliest snapshot of their writes.
     pub(super) spans: Vec<(Checked, u64)>,
     pub(super) markers: NarrowedMarkers,
+    /// Markers of shared locks are among its keys.
+    pub(super) has_markers: bool,
     /// The rows of its markers that are not among the checks, with their snapshots.
     pub(super) marked_rows: Vec<(LockList, u64)>,
     /// Those to its tables, with their snapshots.
@@ -110,7 +112,7 @@ impl PartitionedWrites {
             workspace.enter(CommitPhase::Staging, &done, total);
         }
         let mut writes = workspace.write_set();
-        let mut bytes = 0;
+        let (mut bytes, mut has_markers) = (0, false);
         while let Some((key, version)) = writes.next().await? {
             let storage = keys::storage(&key).filter(|_| is_row_key(&key));
             if let Some(load) = storage.and_then(|storage| loads.get(&storage)) {
@@ -129,6 +131,8 @@ impl PartitionedWrites {
                     None => stager.insert(Stager::new(workspace).await?),
                 };
                 bytes += workspace.write_bytes(&key, version.value.as_ref()) as u64;
+                has_markers |=
+                    keys::index_of(&key) == Some(0) && key.starts_with(&keys::all_share_markers(storage).0);
                 stager.add(key, version).await?;
                 done.fetch_add(1, Relaxed);
             } else if keys::is_event(&key) {
@@ -154,6 +158,7 @@ impl PartitionedWrites {
                 layer,
                 spans: earliest.into_iter().map(span).collect(),
                 markers: NarrowedMarkers::new(),
+                has_markers,
                 marked_rows: Vec::new(),
                 references: Vec::new(),
                 hulls: 0,

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, Validation};
@@ -45,6 +46,18 @@ pub(super) struct ReadLayer {
 }
 
 impl ReadLayer {
+    /// Its first key in a range, with the position of that block.
+    pub(super) async fn first_key(&self, span: &Span) -> SqlResult<Option<(usize, Bytes)>> {
+        for index in self.run.blocks_within(span) {
+            let (block, mut positions) = self.run.positions(index, span).await?;
+            if let Some(key) = positions.next().and_then(|position| block.key(position)) {
+                // A slice would keep its whole block in memory.
+                return Ok(Some((index, Bytes::copy_from_slice(key))));
+            }
+        }
+        Ok(None)
+    }
+
     /// The timestamp of the commit that has folded one of these blocks, and deleted it.
     pub(super) async fn folded_at(&self, storage: &dyn Validation, index: usize) -> SqlResult<u64> {
         if is_broken(Rule::FoldTime) {
@@ -92,20 +105,24 @@ impl Commit {
             if !self.may_pass(layer) {
                 return Ok(Some(Obstacle::Whole(layer.clone())));
             }
+            if self.passed_layers.contains(&layer.number) {
+                continue;
+            }
             let blocks = self.blocks_with_its_keys(layer).await?;
             if !blocks.is_empty() && !is_broken(Rule::LayerBlocks) {
                 return Ok(Some(Obstacle::Blocks(layer.clone(), blocks)));
             }
+            self.passed_layers.push(layer.number);
         }
         Ok(None)
     }
 
-    /// A table has one layer at most, and a fold must not write into a dropped table or index.
-    /// Older releases rely on the fold being the only writer of its tables.
+    /// A fold must not write into a dropped table or index. Older releases rely on the fold being
+    /// the only writer of its tables.
     fn may_pass(&self, layer: &Layer) -> bool {
         let is_altered = |storage: &u32| self.workspace.has_written_version(*storage);
         Feature::LargeData.is_enabled(&*self.snapshot.txn)
-            && !self.own_layer().is_some_and(|own| own.shares_table_with(layer))
+            && (!self.shares_table_with(layer) || self.may_share_tables())
             && !layer.tables.iter().any(is_altered)
     }
 

@@ -182,31 +182,33 @@ struct Batch {
 
 impl Batch {
     /// The keys that the snapshot had in a layer count from their fold, and all others from
-    /// `since`.
+    /// `since`. The last layer that had a key decides.
     async fn add(&mut self, storage: &dyn Validation, checked: Checked, since: u64) -> SqlResult<()> {
-        let Some(read) = self.layer_in(&checked, since) else {
-            return self.push(storage, checked, since).await;
-        };
-        let mut rest = span_of(&checked);
-        for index in read.run.blocks_within(&rest) {
-            let (block, positions) = read.run.positions(index, &rest).await?;
-            for position in positions {
-                // A slice would keep its whole block in memory.
-                let key = Bytes::copy_from_slice(&block.entry(position).0);
-                let gap = std::mem::replace(&mut rest.0, successor(&key));
-                if gap < key {
-                    self.push(storage, (gap, Some(key.clone())), since).await?;
-                }
-                let folded_at = read.folded_at(storage, index).await?;
-                if Some(folded_at) != storage.snapshot() {
-                    self.push(storage, (key, None), since.max(folded_at)).await?;
-                }
+        // Each part has yet to be compared with so many of the oldest layers.
+        let mut parts = SmallVec::from_buf([(self.read_layers.len(), checked)]);
+        while let Some((layers, checked)) = parts.pop() {
+            let Some(position) = self.last_layer_in(layers, &checked, since) else {
+                self.push(storage, checked, since).await?;
+                continue;
+            };
+            let read = self.read_layers[position].clone();
+            let Some((index, key)) = read.first_key(&span_of(&checked)).await? else {
+                parts.push((position, checked));
+                continue;
+            };
+            let ((start, end), after) = (checked, successor(&key));
+            if end.as_ref().is_some_and(|end| after < *end) {
+                parts.push((position + 1, (after, end)));
+            }
+            if start < key {
+                parts.push((position, (start, Some(key.clone()))));
+            }
+            let folded_at = read.folded_at(storage, index).await?;
+            if Some(folded_at) != storage.snapshot() {
+                self.push(storage, (key, None), since.max(folded_at)).await?;
             }
         }
-        match rest.0 < rest.1 {
-            true => self.push(storage, (rest.0, checked.1), since).await,
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     /// The same for the markers of one row.
@@ -223,12 +225,11 @@ impl Batch {
         Ok(())
     }
 
-    /// The last layer of the keys' table that was published up to their snapshot.
-    fn layer_in(&self, checked: &Checked, since: u64) -> Option<Arc<ReadLayer>> {
-        let mut earlier = self.read_layers.iter().filter(|read| read.at <= since);
-        earlier
-            .rfind(|read| table_of(checked).is_some_and(|storage| read.layer.covers(storage)))
-            .cloned()
+    /// The position of the last of these layers that may have had the keys in their snapshot.
+    fn last_layer_in(&self, layers: usize, checked: &Checked, since: u64) -> Option<usize> {
+        self.read_layers[..layers].iter().rposition(|read| {
+            read.at <= since && table_of(checked).is_some_and(|storage| read.layer.covers(storage))
+        })
     }
 
     async fn push(&mut self, storage: &dyn Validation, checked: Checked, since: u64) -> SqlResult<()> {
@@ -356,7 +357,7 @@ impl Commit {
             return Err(error);
         }
         self.horizon.validated = self.snapshot.timestamp.unwrap_or_default();
-        if self.announcement == Announcement::Listed {
+        if self.announcement == Announcement::Compared {
             self.announcement = Announcement::Validated;
         }
         Ok(())

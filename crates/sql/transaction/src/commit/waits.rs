@@ -47,8 +47,8 @@ pub(super) struct Waits {
     /// It was refused because of a fence, so it queues for them.
     pub(super) needs_fences: bool,
     fences: Vec<Lock>,
-    /// It has asked for the turns of the fences that it writes.
-    has_turns: bool,
+    /// The turns that it has asked for, of the fences that it writes.
+    turns: Vec<Lock>,
     /// An attempt has failed since it locked them.
     pub(super) was_refused: bool,
     /// The newest write of the keys that it has locked, or a later start that an owner demands.
@@ -70,8 +70,18 @@ impl Waits {
 
     pub(super) async fn unlock_fences(&mut self) {
         let fences = std::mem::take(&mut self.fences);
-        if let Some(locker) = self.locker.as_ref().filter(|_| !fences.is_empty()) {
-            locker.unlock(fences).await;
+        self.unlock(fences).await;
+    }
+
+    /// Lets other layers be published on its tables.
+    pub(super) async fn give_up_turns(&mut self) {
+        let turns = std::mem::take(&mut self.turns);
+        self.unlock(turns).await;
+    }
+
+    async fn unlock(&self, locks: Vec<Lock>) {
+        if let Some(locker) = self.locker.as_ref().filter(|_| !locks.is_empty()) {
+            locker.unlock(locks).await;
         }
     }
 
@@ -99,7 +109,8 @@ impl Waits {
 
     pub(super) async fn end(&mut self) {
         self.fences.clear();
-        (self.has_all_rows, self.has_turns) = (false, false);
+        self.turns.clear();
+        self.has_all_rows = false;
         // The fences come first, because the rows may be millions.
         if let Some(locker) = self.locker.take() {
             locker.unlock_all().await;
@@ -238,20 +249,26 @@ impl Commit {
 
     /// Waits for the other commits that write these fences, in a mode that holds up nobody else.
     /// Shorter ones could otherwise revoke its announcement until it validates behind its fences.
+    /// A schema change takes turns too, because its table might otherwise never be without a layer.
     async fn take_turns(&mut self, fences: &[Lock]) -> SqlResult<()> {
+        let is_altered = |fence: &Lock| {
+            keys::storage(&fence.key.0).is_some_and(|storage| self.workspace.has_written_version(storage))
+        };
         let locks: Vec<Lock> = (fences.iter())
-            .filter(|fence| fence.mode == LockMode::Exclusive)
+            .filter(|fence| fence.mode == LockMode::Exclusive || is_altered(fence))
             .map(|fence| Lock {
                 key: fence.key.clone(),
                 mode: LockMode::ShareUpdateExclusive,
             })
             .collect();
         // An older node would queue for the fence itself, with the writers behind it.
-        if self.waits.has_turns || locks.is_empty() || !Feature::OrderedLayers.is_enabled(&*self.snapshot.txn)
+        if !self.waits.turns.is_empty()
+            || locks.is_empty()
+            || !Feature::OrderedLayers.is_enabled(&*self.snapshot.txn)
         {
             return Ok(());
         }
-        self.waits.has_turns = true;
+        self.waits.turns.clone_from(&locks);
         let request = LockRequest {
             locks,
             watched: Vec::new(),

@@ -260,9 +260,9 @@ impl Workspace {
                 state.is_hidden(&span.0),
             )
         };
-        let layer = snapshot.layer_of(&self.shared, &span.0).await?;
-        let layer = layer.filter(|run| run.find(&span.0, &span.1, false).is_some());
-        reading.sources.extend(layer.map(Source::Run));
+        let layers = snapshot.layers_of(&self.shared, &span.0).await?.into_iter();
+        let layers = layers.filter(|run| run.find(&span.0, &span.1, false).is_some());
+        reading.sources.extend(layers.map(Source::Run));
         Ok(Sources {
             txn: match is_load {
                 true => boxed(|| self.loaded()).await?,

@@ -34,12 +34,17 @@ async fn client(seed: u64, store: &TestStore, transactions: Arc<Transactions>, l
             if rng.random_ratio(1, 3) { 7 } else { 1 },
         );
         assert_eq!(total(&*txn).await, 0, "seed {seed}");
+        // Layers of one table can both commit only if their accounts differ.
+        let (first, step) = match store.state().has_shared_layers {
+            true => (rng.random_range(0..2), 2),
+            false => (0, 1),
+        };
         for _ in 0..transfers {
             let amount = rng.random_range(1..100);
             for change in [amount, -amount] {
                 let key = row(
                     TABLES[usize::from(rng.random_ratio(1, 4))],
-                    rng.random_range(0..ACCOUNTS),
+                    first + step * rng.random_range(0..ACCOUNTS / step),
                 );
                 let old = txn
                     .get(vec![key.clone()], false)
@@ -76,9 +81,10 @@ async fn client(seed: u64, store: &TestStore, transactions: Arc<Transactions>, l
 #[tokio::test(start_paused = true)]
 async fn every_snapshot_has_the_same_total() {
     let large = AtomicUsize::new(0);
-    for seed in 0..24 {
+    for seed in 0..36 {
         let (store, space) = (TestStore::default(), TempSpace::in_memory(u64::MAX));
         store.state().has_large_data = seed >= 12;
+        store.state().has_shared_layers = seed >= 24;
         let txn = begin(&process(&store, &space)).await;
         for table in TABLES {
             fill(&*txn, table, 0..ACCOUNTS, 0).await;

@@ -9,6 +9,7 @@ mod memory;
 mod model;
 mod passing;
 mod retry;
+mod sharing;
 mod staging;
 mod store;
 mod unpublished;

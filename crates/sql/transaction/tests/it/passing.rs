@@ -25,7 +25,7 @@ fn current_cluster() -> (TestStore, Arc<Transactions>) {
 }
 
 /// Sets so many even rows to 1, in another process. Each block has two of them.
-async fn even_rows(store: &TestStore, rows: u16) -> Arc<Workspace> {
+pub async fn even_rows(store: &TestStore, rows: u16) -> Arc<Workspace> {
     let txn = begin(&process(store, &TempSpace::in_memory(u64::MAX))).await;
     for id in 0..rows {
         txn.put(row(7, 2 * id), number(1)).await.unwrap();
@@ -33,13 +33,13 @@ async fn even_rows(store: &TestStore, rows: u16) -> Arc<Workspace> {
     txn
 }
 
-async fn is_listed(store: &TestStore) -> bool {
+pub async fn is_listed(store: &TestStore) -> bool {
     let txn = store.begin(Begin::default()).await.unwrap();
     !has_no_layers(txn.get(vec![keys::layers()], false).await.unwrap()[0].as_ref())
 }
 
 /// Publishes the even rows, and folds none.
-async fn publish(store: &TestStore, rows: u16) {
+pub async fn publish(store: &TestStore, rows: u16) {
     let txn = even_rows(store, rows).await;
     let mut commit = txn.commit();
     while !store.keys().contains(&keys::layers()) {
@@ -49,13 +49,13 @@ async fn publish(store: &TestStore, rows: u16) {
 }
 
 /// How many commits of the store the commit of a transaction takes.
-async fn commits_of(store: &TestStore, txn: &Workspace) -> usize {
+pub async fn commits_of(store: &TestStore, txn: &Workspace) -> usize {
     let before = store.state().commits;
     txn.commit().await.unwrap();
     store.state().commits - before
 }
 
-fn is_validating(txn: &Workspace) -> bool {
+pub fn is_validating(txn: &Workspace) -> bool {
     txn.progress()
         .is_some_and(|progress| progress.phase == CommitPhase::Validating)
 }
@@ -378,7 +378,7 @@ async fn a_busy_process_asks_the_fold_once_and_the_request_ends_with_the_layer()
 }
 
 /// Has shared locks on 20 even rows. No owner knows them, as after a fault.
-async fn sharer(store: &TestStore, mode: LockMode) -> Arc<Workspace> {
+pub async fn sharer(store: &TestStore, mode: LockMode) -> Arc<Workspace> {
     let txn = begin(&process(store, &TempSpace::in_memory(u64::MAX))).await;
     for half in 0..20 {
         let key = row(7, 2 * half);

@@ -54,6 +54,7 @@ pub struct State {
     pub has_catalog_guard: bool,
     pub has_large_data: bool,
     pub has_ordered_layers: bool,
+    pub has_shared_layers: bool,
     /// So many of the next upgrades of fences end in a deadlock.
     pub fence_deadlocks: usize,
     pub has_lockers: bool,
@@ -390,6 +391,7 @@ impl Validation for Txn {
         let state = self.store.state();
         match state.has_old_version {
             true => ClusterVersion::INCLUDED_COLUMNS,
+            false if state.has_shared_layers => ClusterVersion::SHARED_LAYERS,
             false if state.has_ordered_layers => ClusterVersion::WIDER_LIMITS,
             false if state.has_large_data => ClusterVersion::LARGE_DATA,
             false if state.has_catalog_guard => ClusterVersion::CATALOG_GUARD,

@@ -158,6 +158,7 @@ fn element<'a>(item: &Cow<'a, Json>, at: usize) -> Option<Cow<'a, Json>> {
 }
 
 /// What a clone of an item allocates.
+#[allow(clippy::ptr_arg, reason = "only an owned item is copied")]
 fn owned_bytes(item: &Cow<'_, Json>) -> usize {
     match item {
         Cow::Borrowed(_) => 0,
@@ -166,6 +167,7 @@ fn owned_bytes(item: &Cow<'_, Json>) -> usize {
 }
 
 /// What [`element`] allocates.
+#[allow(clippy::ptr_arg, reason = "only an owned item is copied")]
 fn element_bytes(item: &Cow<'_, Json>, at: usize) -> usize {
     match item {
         Cow::Owned(Json::Array(values)) => values.get(at).map_or(0, size::cloned),

@@ -226,6 +226,22 @@ mod tests {
         assert_eq!(fence_value(number, Some(256)), fence);
     }
 
+    /// Cluster version 17 writes this.
+    #[test]
+    fn a_list_with_two_layers_of_one_table_stays_readable() {
+        let record = Bytes::from_static(
+            b"\x01\0\0\0\x05\0\0\0\x01\0\0\0\x01\0\0\0\x07\0\0\0\x06\0\0\0\x01\0\0\0\x01\0\0\0\x07",
+        );
+        assert_eq!(
+            listed_layers(Some(&record)).unwrap(),
+            [(5, vec![7]), (6, vec![7])]
+        );
+        assert_eq!(
+            List::decode(Some(&record)).unwrap().to_write().value.unwrap(),
+            record
+        );
+    }
+
     /// Cluster version 14 writes this.
     #[test]
     fn a_list_with_an_announcement_stays_readable() {

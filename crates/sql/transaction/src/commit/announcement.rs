@@ -33,7 +33,7 @@ const MAX_ANNOUNCEMENTS: usize = 8;
 /// A publisher gives up its turn during the validations of so many announcements. Then it keeps
 /// it, so that other layers cannot use up the rest.
 const ANNOUNCEMENTS_WITHOUT_TURN: usize = MAX_ANNOUNCEMENTS / 2;
-/// A layer with the keys of at most so many commits keeps its turn, because its validation is short.
+/// A layer with the keys of at most so many commits keeps its turn: its validation is short.
 const SHORT_LAYER_COMMITS: usize = 4;
 
 /// The state of a commit's own announcement, as of the snapshot of its next attempt.

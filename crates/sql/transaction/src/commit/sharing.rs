@@ -26,8 +26,8 @@ use super::passing::Obstacle;
 use crate::layer::Layer;
 use crate::run::Run;
 
-/// By the number of another layer: the blocks that may have staged keys, ascending. That stays true,
-/// because a layer never changes. `None`: its announcement is revoked without a comparison.
+/// By the number of another layer: the blocks that may have staged keys, ascending. A layer never
+/// changes, so that stays true. `None`: its announcement is revoked without a comparison.
 pub(super) type Overlaps = BTreeMap<u32, Option<Vec<usize>>>;
 
 impl Commit {
@@ -84,7 +84,7 @@ impl Commit {
             && snapshot.announced.iter().any(|layer| self.is_unknown(layer));
         if is_late {
             self.waits.unlock_fences().await;
-            // Others wait for its turn. A much smaller layer is sooner validated again than compared.
+            // Others wait for its turn, so a much smaller layer had better validate again.
             for layer in &snapshot.announced {
                 self.compare_with(layer, keys / 2).await?;
             }

@@ -34,7 +34,7 @@ use crate::{Workspace, logged};
 const UNVALIDATED_ROUNDS: usize = 3;
 /// After so many, it locks all its rows, so that new holders cannot starve it.
 const ROW_LOCK_ROUNDS: usize = 16;
-/// So often it gives up its tables to wait for a fold. Each time, another layer can get ahead.
+/// So often it gives up its tables or turns to wait for a fold. Each time, a layer can get ahead.
 const UNLOCKED_FOLDS: usize = 3;
 /// An owner cuts its listing off at 4 MiB without saying so. A listing below this size is whole.
 const WHOLE_LISTING_BYTES: usize = 3 << 20;
@@ -47,14 +47,14 @@ pub(super) struct Waits {
     /// It was refused because of a fence, so it queues for them.
     pub(super) needs_fences: bool,
     fences: Vec<Lock>,
-    /// The turns that it has asked for, of the fences that it writes.
+    /// The turns that it has asked for.
     turns: Vec<Lock>,
     /// An attempt has failed since it locked them.
     pub(super) was_refused: bool,
     /// The newest write of the keys that it has locked, or a later start that an owner demands.
     pub(super) newest: u64,
     row_lock_rounds: usize,
-    /// How often it has given up its tables to wait for a fold.
+    /// How often it has given up its tables or turns to wait for a fold.
     unlocked_folds: usize,
     /// It has locked all rows of its layer, or their tables.
     has_all_rows: bool,
@@ -97,13 +97,16 @@ impl Waits {
         }
     }
 
-    /// The same, unless other layers would starve it.
+    /// The same for other publishers too, unless their layers would starve it.
     async fn admit_writers_during_fold(&mut self) {
-        if self.has_tables() && self.unlocked_folds < UNLOCKED_FOLDS {
+        let is_in_way = self.has_tables() || !self.turns.is_empty();
+        self.unlock_fences().await;
+        if is_in_way && self.unlocked_folds < UNLOCKED_FOLDS {
             self.unlocked_folds += 1;
-            self.end().await;
-        } else {
-            self.unlock_fences().await;
+            match self.has_tables() {
+                true => self.end().await,
+                false => self.give_up_turns().await,
+            }
         }
     }
 
@@ -188,7 +191,11 @@ impl Commit {
         let wait = request.wait;
         let observer = self.options.observer.clone();
         let watch = LockWatch::new(observer.as_deref());
-        let (store, timeout_ms) = (self.workspace.shared.store(), self.settings.lock_timeout_ms);
+        let store = self.workspace.shared.store();
+        let timeout_ms = match request.locks == self.waits.turns {
+            true => self.timeout_for_layers_ms(),
+            false => self.settings.lock_timeout_ms,
+        };
         let asked = watch.lock(&*locker, request, is_promised, timeout_ms);
         self.workspace.enter(CommitPhase::Waiting, &Arc::default(), 0);
         let outcome = watch
@@ -217,7 +224,10 @@ impl Commit {
         if !std::mem::take(&mut self.waits.was_refused) && self.waits.has_fences() {
             return Ok(());
         }
+        // The footprint lists no tables if there are very many.
+        let layered = self.snapshot.layers.iter().flat_map(|layer| &layer.tables);
         let tables: BTreeSet<u32> = (self.footprint.tables().iter())
+            .chain(layered.filter(|storage| self.workspace.has_written_version(**storage)))
             .chain(own.iter().flat_map(|layer| &layer.tables))
             .chain(&self.touched)
             .copied()
@@ -278,15 +288,22 @@ impl Commit {
         self.lock(request, false).await.map(drop)
     }
 
+    /// PostgreSQL has no waits for folds and turns, so `lock_timeout` ends them only if writers may
+    /// be waiting for this commit.
+    fn timeout_for_layers_ms(&self) -> u64 {
+        match self.settings.stops_writers || self.waits.has_all_rows {
+            true => self.settings.lock_timeout_ms,
+            false => 0,
+        }
+    }
+
     /// Waits until a layer is removed, and helps to fold it.
     pub(super) async fn wait_for_fold(&mut self, layer: &Layer) -> SqlResult<()> {
         let (shared, mut timeout_ms) = (&self.workspace.shared, self.settings.lock_timeout_ms);
         // In older cluster versions, a fold never pauses, and no writer passes it.
         let fold = if Feature::LargeData.is_enabled(&*self.snapshot.txn) {
             self.waits.admit_writers_during_fold().await;
-            if !self.settings.stops_writers && !self.waits.has_all_rows {
-                timeout_ms = 0;
-            }
+            timeout_ms = self.timeout_for_layers_ms();
             Fold::awaited(shared, layer)
         } else {
             self.waits.unlock_fences().await;

@@ -262,6 +262,8 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::LayerLease => "SQL: a transaction publishes keys that were collected as garbage",
         Rule::LayerBlocks => "SQL: a commit passes a block of a layer that has its key",
         Rule::LayerRevoked => "SQL: a layer stays announced after a write of one of its keys",
+        Rule::StagedBlocks => "SQL: a layer is published while another one has one of its keys",
+        Rule::StagedRevoked => "SQL: a layer stays announced after another one is published with its key",
         Rule::StagedMarker => "SQL: a layer stays announced after a change of a row that it shares",
         Rule::MarkedIndexId => "R29a: an index takes an id that has the entries of a failed commit",
         Rule::FoldTime => "SQL: a write after the fold of its key is taken for the fold",

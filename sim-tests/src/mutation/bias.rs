@@ -248,6 +248,9 @@ impl Mutation {
                 | Rule::LayerBlocks
                 | Rule::FoldTime,
             ) => ("large and long SQL transactions, lost locks", sql::large),
+            Self::Rule(Rule::StagedBlocks | Rule::StagedRevoked) => {
+                ("layers that share a table", sql::sharing_tables)
+            }
             Self::Rule(Rule::StagedMarker) => ("layers of shared locks, lost locks", sql::sharing_many_keys),
             Self::Rule(Rule::PackedLock) => ("large SQL transactions that lock their rows", sql::packing),
             Self::Rule(Rule::LayerLease) => (

@@ -16,6 +16,11 @@ pub(super) fn is_large(seed: u64) -> bool {
     seed % 16 == 9
 }
 
+/// Whether such a seed has several layers on one table. Not the first, which is short without.
+pub(super) fn shares_tables(seed: u64) -> bool {
+    seed % 48 == 9 && seed > 9
+}
+
 /// How a run makes transactions large and long.
 #[derive(Clone, Copy, Debug)]
 pub struct Large {
@@ -23,6 +28,8 @@ pub struct Large {
     pub thresholds: Thresholds,
     /// Without faults, no pinned snapshot is lost.
     pub has_faults: bool,
+    /// Most transactions on the lots are layers, and many have no key in common.
+    pub shares_tables: bool,
 }
 
 impl Plan {
@@ -45,6 +52,7 @@ impl Plan {
         self.large = Some(Large {
             thresholds,
             has_faults,
+            shares_tables: false,
         });
         (self.short_retention, self.checkpoints.0) = (Some(RETENTION), RETENTION * 3 / 2);
         self.sweeps = (Duration::from_millis(200), *pick(rng, &[50, 1_000]));
@@ -54,5 +62,18 @@ impl Plan {
         if !has_faults {
             self.faults = Faults::default();
         }
+    }
+
+    /// Lets the layers of a large run follow each other faster than they are folded.
+    pub fn share_tables(&mut self) {
+        if let Some((large, sql)) = self.large.as_mut().zip(self.sql.as_mut()) {
+            // A lot has three keys. Three lots need a layer, and one of eleven gives up its turn.
+            (large.shares_tables, large.thresholds.commit_keys) = (true, 8);
+            (sql.nodes, sql.works) = (3, vec![Work::Lots]);
+            sql.read_committed.retain(|work| *work == Work::Lots);
+        }
+        (self.latency, self.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
+        self.clock_bound = Duration::from_micros(500);
+        self.chaos = Duration::from_secs(8);
     }
 }

@@ -364,6 +364,9 @@ impl Plan {
             self.make_quiet(SqlClients::quiet(&mut part("quiet"), first));
         } else if large::is_large(self.seed) {
             self.make_large(&mut part("large"), self.seed % 64 != 25);
+            if large::shares_tables(self.seed) {
+                self.share_tables();
+            }
         } else if minority::spares_majority(self.seed) {
             self.spare_majority();
         } else {

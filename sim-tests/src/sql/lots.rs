@@ -32,6 +32,10 @@ pub(super) const SETUP: &str = "
     INSERT INTO lot SELECT id, 100 FROM generate_series(1, 16) AS id;";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
+    let shares_tables = notes.large.get().is_some_and(|large| large.shares_tables);
+    if shares_tables && rng.random_bool(0.9) {
+        return shift(session, rng).await;
+    }
     match rng.random_range(0..20) {
         0 => read_long(session, rng, notes).await,
         1..8 => {
@@ -89,6 +93,26 @@ pub(super) async fn gather(session: &mut Session, rng: &mut StdRng, voucher: Opt
             .run(&format!("INSERT INTO voucher VALUES ({voucher})"))
             .await?;
         linger(rng).await;
+    }
+    session.run("COMMIT").await.map(drop)
+}
+
+/// A large transaction on neighbouring lots, so that it often leaves those of another one alone.
+async fn shift(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+    let lots = if rng.random_bool(0.25) { 12 } else { 3 };
+    let first = rng.random_range(1..=LOTS - lots + 1);
+    let last = first + lots - 1;
+    let take = format!("BEGIN; UPDATE lot SET n = n - 1 WHERE id BETWEEN {first} + 1 AND {last} RETURNING 1");
+    let taken = session.run(&take).await?.len();
+    let give = format!(
+        "INSERT INTO lot VALUES ({first}, {taken}) ON CONFLICT (id) DO UPDATE SET n = lot.n + {taken}"
+    );
+    session.run(&give).await?;
+    if lots == 3 && rng.random_bool(0.2) {
+        // With these rows, the fold lasts until the next writer of its lots is published.
+        let ballast = "INSERT INTO voucher SELECT generate_series(-96, -1) \
+                       ON CONFLICT (id) DO UPDATE SET id = excluded.id";
+        session.run(ballast).await?;
     }
     session.run("COMMIT").await.map(drop)
 }
@@ -168,6 +192,7 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
 /// Compares the receipts with what clients were told.
 pub(super) async fn check_end(session: &mut Session, notes: &Notes) -> SqlResult<Option<String>> {
     let rows = session.run("SELECT id FROM voucher").await?;
-    let found: BTreeMap<i64, i64> = rows.chunks(1).map(|row| (integer(row, 0), 1)).collect();
+    let ids = rows.chunks(1).map(|row| integer(row, 0));
+    let found: BTreeMap<i64, i64> = ids.filter(|id| *id > 0).map(|id| (id, 1)).collect();
     Ok(notes.receipts.refute(&found))
 }

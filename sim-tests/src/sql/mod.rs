@@ -49,7 +49,8 @@
 //!
 //! Another one in 16 is *large*: transactions of a few rows spill and commit as layers, storage
 //! validates those that pause, and the retention is 2 s. SQL nodes crash often. At the end, no
-//! layer and no staged key may be left.
+//! layer and no staged key may be left. In a third of these seeds, `lots` is the only workload, and
+//! its table often has several layers.
 
 mod auditor;
 mod changes;

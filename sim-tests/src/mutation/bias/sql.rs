@@ -13,6 +13,14 @@ pub(super) fn large(plan: &mut Plan) {
     large_with(plan, 4_000, 120_000);
 }
 
+/// No lock is lost, so a layer is published beside an announcement only if that has no turn.
+pub(super) fn sharing_tables(plan: &mut Plan) {
+    large(plan);
+    plan.share_tables();
+    plan.faults.lock_loss = None;
+    plan.chaos = Duration::from_secs(20);
+}
+
 pub(super) fn validated(plan: &mut Plan) {
     large_with(plan, 4_000, 0);
 }

@@ -1,6 +1,7 @@
 //! Reads memtables and runs together, in the order of their keys.
 
 use std::cmp::Ordering;
+use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
@@ -28,6 +29,10 @@ pub(crate) fn cursor_bytes(run: &Run) -> usize {
     run.directory.iter().map(bytes).max().unwrap_or(0)
 }
 
+/// Orders cursors by the first 32 bytes of their keys, which spares the heap most comparisons of
+/// whole keys. The greatest comes next.
+type Rank = (u128, u128);
+
 struct Cursor {
     source: Source,
     is_reverse: bool,
@@ -42,6 +47,18 @@ struct Cursor {
 impl Cursor {
     fn key(&self) -> Option<&Bytes> {
         self.batch.front().map(|(key, _)| key)
+    }
+
+    fn rank(&self) -> Rank {
+        let (key, mut halves) = (self.key().map_or(&[][..], |key| key), [[0; 16]; 2]);
+        let length = key.len().min(size_of::<Rank>());
+        halves.as_flattened_mut()[..length].copy_from_slice(&key[..length]);
+        let [high, low] = halves.map(u128::from_be_bytes);
+        if self.is_reverse {
+            (high, low)
+        } else {
+            (!high, !low)
+        }
     }
 
     /// Reads the next entries, unless it has some or there are none.
@@ -142,7 +159,7 @@ impl Eq for Cursor {}
 /// A k-way merge. Cancel-safe.
 pub(crate) struct Merge {
     /// The cursors that have entries. They are boxed because the heap moves them for each key.
-    ready: BinaryHeap<Box<Cursor>>,
+    ready: BinaryHeap<(Rank, Box<Cursor>)>,
     #[allow(clippy::vec_box)]
     drained: Vec<Box<Cursor>>,
 }
@@ -167,22 +184,23 @@ impl Merge {
     pub(crate) async fn next(&mut self, versions: &mut Vec<Version>) -> SqlResult<Option<Bytes>> {
         while let Some(cursor) = self.drained.last_mut() {
             cursor.fill().await?;
-            self.ready
-                .extend(self.drained.pop().filter(|cursor| cursor.key().is_some()));
+            let filled = self.drained.pop().filter(|cursor| cursor.key().is_some());
+            self.ready.extend(filled.map(|cursor| (cursor.rank(), cursor)));
         }
         versions.clear();
         let mut found: Option<Bytes> = None;
-        while let Some(mut cursor) = self.ready.peek_mut() {
-            if found.is_some() && cursor.key() != found.as_ref() {
+        while let Some(mut head) = self.ready.peek_mut() {
+            if found.is_some() && head.1.key() != found.as_ref() {
                 break;
             }
+            let (rank, cursor) = &mut *head;
             if let Some((key, version)) = cursor.batch.pop_front() {
                 versions.push(version);
                 found = Some(key);
             }
-            if cursor.batch.is_empty() {
-                self.drained
-                    .push(std::collections::binary_heap::PeekMut::pop(cursor));
+            match cursor.batch.is_empty() {
+                true => self.drained.push(PeekMut::pop(head).1),
+                false => *rank = cursor.rank(),
             }
         }
         versions.sort_unstable_by_key(|version| version.epoch);
@@ -191,7 +209,7 @@ impl Merge {
 
     /// Skips the keys before this one. Only forward.
     pub(crate) fn seek(&mut self, start: &Bytes) {
-        self.drained.extend(self.ready.drain());
+        self.drained.extend(self.ready.drain().map(|(_, cursor)| cursor));
         self.drained.iter_mut().for_each(|cursor| cursor.seek(start));
     }
 }

@@ -194,5 +194,9 @@ pub(super) async fn check_end(session: &mut Session, notes: &Notes) -> SqlResult
     let rows = session.run("SELECT id FROM voucher").await?;
     let ids = rows.chunks(1).map(|row| integer(row, 0));
     let found: BTreeMap<i64, i64> = ids.filter(|id| *id > 0).map(|id| (id, 1)).collect();
+    let ballast = rows.len() - found.len();
+    if ![0, 96].contains(&ballast) {
+        notes.report(RULE, format!("{ballast} of the 96 rows of a ballast exist"));
+    }
     Ok(notes.receipts.refute(&found))
 }

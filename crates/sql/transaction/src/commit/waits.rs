@@ -54,8 +54,11 @@ pub(super) struct Waits {
     /// The newest write of the keys that it has locked, or a later start that an owner demands.
     pub(super) newest: u64,
     row_lock_rounds: usize,
-    /// How often it has given up its tables or turns to wait for a fold.
+    /// How often it has given up its tables to wait for a fold, and how often only its turns.
     unlocked_folds: usize,
+    folds_without_turns: usize,
+    /// It has locked the rows whose holders it has waited for.
+    has_rows: bool,
     /// It has locked all rows of its layer, or their tables.
     has_all_rows: bool,
     /// Holds these rows.
@@ -99,21 +102,22 @@ impl Waits {
 
     /// The same for other publishers too, unless their layers would starve it.
     async fn admit_writers_during_fold(&mut self) {
-        let is_in_way = self.has_tables() || !self.turns.is_empty();
         self.unlock_fences().await;
-        if is_in_way && self.unlocked_folds < UNLOCKED_FOLDS {
-            self.unlocked_folds += 1;
-            match self.has_tables() {
-                true => self.end().await,
-                false => self.give_up_turns().await,
+        if self.has_tables() {
+            if self.unlocked_folds < UNLOCKED_FOLDS {
+                self.unlocked_folds += 1;
+                self.end().await;
             }
+        } else if !self.turns.is_empty() && self.folds_without_turns < UNLOCKED_FOLDS {
+            self.folds_without_turns += 1;
+            self.give_up_turns().await;
         }
     }
 
     pub(super) async fn end(&mut self) {
         self.fences.clear();
         self.turns.clear();
-        self.has_all_rows = false;
+        (self.has_rows, self.has_all_rows) = (false, false);
         // The fences come first, because the rows may be millions.
         if let Some(locker) = self.locker.take() {
             locker.unlock_all().await;
@@ -291,7 +295,7 @@ impl Commit {
     /// PostgreSQL has no waits for folds and turns, so `lock_timeout` ends them only if writers may
     /// be waiting for this commit.
     fn timeout_for_layers_ms(&self) -> u64 {
-        match self.settings.stops_writers || self.waits.has_all_rows {
+        match self.settings.stops_writers || self.waits.has_rows || self.waits.has_all_rows {
             true => self.settings.lock_timeout_ms,
             false => 0,
         }
@@ -421,6 +425,7 @@ impl Commit {
     async fn wait_for_holders(&mut self, locks: Vec<Lock>) -> SqlResult<()> {
         // The holders may be waiting for its fences, or for its rows of earlier rounds.
         self.waits.end().await;
+        self.waits.has_rows = true;
         self.require(locks, Vec::new(), self.wait_for_rows()).await
     }
 
@@ -510,8 +515,10 @@ mod tests {
     async fn a_commit_that_layers_keep_overtaking_keeps_its_tables() {
         let mut waits = Waits::default();
         for round in 0..=UNLOCKED_FOLDS {
-            // Waits without tables do not count.
+            // Waits with only a turn are counted apart.
+            waits.turns = vec![write_lock(keys::fence(7), false)];
             waits.admit_writers_during_fold().await;
+            assert_eq!(waits.turns.is_empty(), round < UNLOCKED_FOLDS);
             waits.has_all_rows = true;
             waits.admit_writers_during_fold().await;
             assert_eq!(waits.has_tables(), round == UNLOCKED_FOLDS);

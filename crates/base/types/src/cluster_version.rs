@@ -56,8 +56,10 @@ impl ClusterVersion {
     pub const ROW_IDENTITY: Self = Self(16);
     /// SQL nodes read all layers of a table, so large commits do not wait for each other's folds.
     pub const SHARED_LAYERS: Self = Self(17);
+    /// SQL nodes know undo layers, so large inserts are journaled once.
+    pub const UNDO_LAYERS: Self = Self(18);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::SHARED_LAYERS;
+    pub const SUPPORTED: Self = Self::UNDO_LAYERS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -284,6 +284,12 @@ pub enum Rule {
     StagedBlocks,
     /// SQL: a publication revokes the announcements of the layers that have one of its staged keys.
     StagedRevoked,
+    /// R29b: an undo layer has only keys that did not exist.
+    UndoAbsent,
+    /// R29b: an undo layer is abandoned before any of its blocks is folded.
+    UndoAbandoned,
+    /// R29b: a key that an undo layer has hidden conflicts with the commit of that layer.
+    UndoCommitted,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
     /// R29a: no index takes an id whose entries are marked as garbage.
@@ -368,7 +374,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 162] = [
+    pub const ALL: [Self; 165] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -491,6 +497,9 @@ impl Rule {
         Self::StagedMarker,
         Self::StagedBlocks,
         Self::StagedRevoked,
+        Self::UndoAbsent,
+        Self::UndoAbandoned,
+        Self::UndoCommitted,
         Self::FoldTime,
         Self::MarkedIndexId,
         Self::ReadHorizon,
@@ -658,6 +667,9 @@ impl Rule {
             Self::StagedMarker => "staged-marker",
             Self::StagedBlocks => "staged-blocks",
             Self::StagedRevoked => "staged-revoked",
+            Self::UndoAbsent => "undo-absent",
+            Self::UndoAbandoned => "undo-abandoned",
+            Self::UndoCommitted => "undo-committed",
             Self::FoldTime => "fold-time",
             Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",

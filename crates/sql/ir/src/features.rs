@@ -68,6 +68,8 @@ pub enum Feature {
     RowIdentity,
     /// A table can have several layers.
     SharedLayers,
+    /// A large insert goes to its place beneath an undo layer.
+    UndoLayers,
 }
 
 impl Feature {
@@ -99,6 +101,7 @@ impl Feature {
             Self::OrderedLayers | Self::WiderLimits | Self::DirectWrites => ClusterVersion::WIDER_LIMITS,
             Self::RowIdentity => ClusterVersion::ROW_IDENTITY,
             Self::SharedLayers => ClusterVersion::SHARED_LAYERS,
+            Self::UndoLayers => ClusterVersion::UNDO_LAYERS,
         }
     }
 

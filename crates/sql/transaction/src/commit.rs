@@ -7,6 +7,8 @@
 //! |---|---|
 //! | it is too large | has staged a [layer](crate::layer), and locks the fences of its tables |
 //! | a layer has one of its keys | [folds](passing) the blocks with them |
+//! | it has inserted beneath an [undo] layer | locks the fences of those tables |
+//! | an undo layer that it has read is gone | has storage validate its keys |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
 //! | it is read-only, and sends notifications | |
 //! | it has a bulk load, [unpublished] keys or staged row events | sees that its [lease](crate::lease) still holds |
@@ -22,6 +24,7 @@ mod progress;
 mod publications;
 mod references;
 mod sharing;
+mod undo;
 mod unpublished;
 mod validate;
 mod waits;
@@ -49,6 +52,7 @@ use self::partition::{PartitionedWrites, Staged};
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
 use self::sharing::Overlaps;
+use self::undo::Undo;
 pub(crate) use self::unpublished::{Unpublished, around};
 use self::validate::{Footprint, Horizon};
 use self::waits::Waits;
@@ -131,8 +135,13 @@ pub struct Submission(Option<Box<Commit>>);
 
 impl Submission {
     /// For a workspace whose only writes are these, which are not in its buffer. They ascend, and
-    /// fit into one commit.
-    pub(crate) fn of_chunk(workspace: &Arc<Workspace>, chunk: Vec<Write>, since: u64) -> SqlResult<Self> {
+    /// fit into one commit. `fills`: the number of the undo layer that they belong to.
+    pub(crate) fn of_chunk(
+        workspace: &Arc<Workspace>,
+        chunk: Vec<Write>,
+        since: u64,
+        fills: Option<u32>,
+    ) -> SqlResult<Self> {
         let versioned = |Write { key, value }| {
             (
                 key.0,
@@ -145,6 +154,7 @@ impl Submission {
         };
         let partitioned = PartitionedWrites {
             writes: chunk.into_iter().map(versioned).collect(),
+            fills,
             ..PartitionedWrites::default()
         };
         Commit::of(workspace, partitioned).map(Self)
@@ -324,7 +334,7 @@ impl Commit {
             boxed(|| self.withdraw_announcement()).await;
         }
         committed?;
-        if !self.snapshot.layers.is_empty() {
+        if self.is_client_beside_layer() {
             note_commit(&self.workspace.shared, &self.snapshot);
         }
         if is_broken(Rule::RowsFirst) {
@@ -334,6 +344,16 @@ impl Commit {
             boxed(|| self.fold_own()).await;
         }
         Ok(())
+    }
+
+    /// Whether its snapshot has the layer of another transaction.
+    fn has_other_layer(&self) -> bool {
+        (self.snapshot.layers.iter()).any(|layer| !self.partitioned.has_undo(layer))
+    }
+
+    /// The chunks of undo layers give way to clients, and not to each other.
+    fn is_client_beside_layer(&self) -> bool {
+        self.partitioned.fills.is_none() && self.has_other_layer()
     }
 
     fn own_layer(&self) -> Option<&Layer> {
@@ -358,6 +378,7 @@ impl Commit {
                 || self.workspace.begin.at.is_some()
                 || self.workspace.begin.read_only
                 || self.snapshot.is_suspended()
+                || self.has_missed_undo(&state)
                 || self.is_old())
     }
 
@@ -424,6 +445,8 @@ impl Commit {
             self.snapshot = self.next_snapshot().await?;
             self.has_advanced = true;
             self.note_revocation();
+            let has_missed_undo = self.has_missed_undo(&self.workspace.state());
+            self.needs_storage |= has_missed_undo;
             if is_unfenced && self.announcement == Announcement::Absent {
                 // The next announcement needs its turn.
                 continue;
@@ -488,20 +511,26 @@ impl Commit {
         if !marks.is_empty() && !is_broken(Rule::LayerLease) {
             let found = txn.get(marks, false).await?;
             for (lease, mark) in renewed.iter().zip(found) {
-                lease.check(mark.as_ref())?;
+                let undo = (self.partitioned.undo.as_ref()).filter(|undo| undo.lease.mark == lease.mark);
+                let now = self.snapshot.timestamp.unwrap_or_default();
+                lease
+                    .check(mark.as_ref())
+                    .map_err(|expired| undo.map_or(expired, |undo| undo.abandoned(now)))?;
             }
         }
         Ok(())
     }
 
     async fn send(&mut self) -> SqlResult<()> {
-        if self.horizon.catalog.is_some() || !self.snapshot.layers.is_empty() {
+        if self.horizon.catalog.is_some() || self.is_client_beside_layer() {
             self.workspace.shared.client_commits.fetch_add(1, Relaxed);
         }
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
         let mut writes = self.writes()?;
-        let may_change_list = self.partitioned.staged.is_some() || !self.snapshot.announced.is_empty();
+        let may_change_list = self.partitioned.staged.is_some()
+            || self.partitioned.undo.is_some()
+            || !self.snapshot.announced.is_empty();
         let changes_list = may_change_list && boxed(|| self.write_list(&mut writes)).await?;
         if !self.touched.is_empty() {
             boxed(|| self.touch_fences(&mut writes)).await?;
@@ -574,7 +603,7 @@ impl Commit {
         self.options.locker.clone().or_else(|| self.waits.locker.clone())
     }
 
-    /// Its own writes, and those that keep its leased keys and fence the tables of its layer.
+    /// Its own writes, and those that keep its leased keys and fence the tables of its layers.
     fn writes(&self) -> SqlResult<Vec<Write>> {
         let own = self.partitioned.writes.iter();
         let mut writes: Vec<_> = own
@@ -592,10 +621,13 @@ impl Commit {
                 leases.iter().any(|lease| lease.number == staged.layer.number),
                 "a published layer stays marked as garbage"
             );
-            let fence = fence_value(staged.layer.number, None);
-            for storage in &staged.layer.tables {
-                writes.push(write(keys::fence(*storage), Some(fence.clone())));
+        }
+        if let Some(fenced) = self.partitioned.fenced() {
+            let fence = fence_value(fenced.number, None);
+            for storage in fenced.tables {
+                writes.push(write(keys::fence(storage), Some(fence.clone())));
             }
+            writes.extend(self.partitioned.undo.iter().flat_map(Undo::last_writes));
         }
         Ok(writes)
     }

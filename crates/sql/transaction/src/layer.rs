@@ -12,10 +12,11 @@
 //! transaction that writes or checks a table checks its fence, and does not commit from a snapshot
 //! in which a block has one of its keys. Below cluster version 17, a table has one layer at most.
 //! Many keys are staged in one block, so that the store handles each key only once, in the fold.
+//! An *undo layer* hides the keys of an open transaction instead (R29b).
 //!
 //! | key | value |
 //! |---|---|
-//! | [`keys::layers`] | the format (1); in format 2, how many of the first layers are only announced; for each layer its number, its pages, how many tables, their storage |
+//! | [`keys::layers`] | the format (1); in format 3, how many undo layers there are, and the number of each with that of its lease; from format 2 on, how many of the first layers are only announced; for each layer its number, its pages, how many tables, their storage |
 //! | [`keys::fence`] | the number of the layer that was last published or removed; after a removal, also a timestamp (8) after its fold |
 //! | index 1 of the number, block, part (1) | a part of a [block](crate::block) |
 //! | index 2 of the number, page | for each block its keys, raw and stored bytes, and its first and last key with their lengths |
@@ -38,7 +39,7 @@ use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
 pub(crate) use self::fold::{Fold, Folds, fold_all, fold_blocks, note_commit};
-pub(crate) use self::list::{List, announce, revoke};
+pub(crate) use self::list::{List, announce, list_undo, revoke};
 pub(crate) use self::stage::Stager;
 use crate::block::{BlockInfo, damaged};
 
@@ -58,6 +59,8 @@ pub(crate) struct Layer {
     pub(crate) pages: u32,
     /// The storage of its tables, ascending.
     pub(crate) tables: Vec<u32>,
+    /// Only an undo layer has one: the number of the lease under which it can still be committed.
+    pub(crate) undo_lease: Option<u32>,
 }
 
 impl Layer {
@@ -115,6 +118,16 @@ pub(crate) fn block_keys(number: u32, block: usize, info: &BlockInfo) -> impl It
     })
 }
 
+/// These keys with their values.
+pub(crate) fn block_parts(
+    number: u32,
+    position: usize,
+    info: &BlockInfo,
+    block: &Bytes,
+) -> impl Iterator<Item = (Bytes, Bytes)> {
+    block_keys(number, position, info).zip(block.chunks(PART_BYTES).map(|part| block.slice_ref(part)))
+}
+
 /// The block with these parts. `None`: it is folded.
 pub(crate) fn joined(parts: impl IntoIterator<Item = Option<Bytes>>) -> Option<Bytes> {
     let mut parts: Vec<Bytes> = parts.into_iter().collect::<Option<_>>()?;
@@ -124,7 +137,7 @@ pub(crate) fn joined(parts: impl IntoIterator<Item = Option<Bytes>>) -> Option<B
     }
 }
 
-fn busy_key(number: u32) -> Bytes {
+pub(crate) fn busy_key(number: u32) -> Bytes {
     keys::index(number, BUSY).into()
 }
 
@@ -207,7 +220,8 @@ mod tests {
             [Layer {
                 number,
                 pages,
-                tables
+                tables,
+                undo_lease: None
             }]
         );
         assert_eq!(layers.to_write().value.unwrap(), list);
@@ -224,6 +238,23 @@ mod tests {
 
         let fence = Bytes::from_static(b"\x80\0\0\x05\0\0\0\0\0\0\x01\0");
         assert_eq!(fence_value(number, Some(256)), fence);
+    }
+
+    /// Cluster version 18 writes this.
+    #[test]
+    fn a_list_with_an_undo_layer_stays_readable() {
+        let record = Bytes::from_static(
+            b"\x03\0\0\0\x01\0\0\0\x06\0\0\0\x08\0\0\0\0\
+              \0\0\0\x05\0\0\0\x01\0\0\0\x01\0\0\0\x07\0\0\0\x06\0\0\0\x01\0\0\0\x01\0\0\0\x07",
+        );
+        let list = List::decode(Some(&record)).unwrap();
+        let leases = list
+            .published
+            .iter()
+            .map(|layer| (layer.number, layer.undo_lease));
+        assert_eq!(Vec::from_iter(leases), [(5, None), (6, Some(8))]);
+        assert_eq!(list.to_write().value.unwrap(), record);
+        assert_eq!(keys::undo_commit(6), &b"\xffSk\0\0\0\x06\0"[..]);
     }
 
     /// Cluster version 17 writes this.

@@ -65,16 +65,24 @@ pub(crate) async fn persist<T, F: Future<Output = SqlResult<(T, Vec<Write>)>>>(
     store: &dyn Store,
     work: impl Fn(Arc<dyn Transaction>) -> F,
 ) -> SqlResult<T> {
+    let attempt = || async {
+        let txn: Arc<dyn Transaction> = store.begin(Begin::default()).await?.into();
+        let (result, writes) = work(txn.clone()).await?;
+        commit(&*txn, writes, ChecksSince::new(), &|| ())
+            .await
+            .map(|()| result)
+    };
+    repeat(store, attempt).await
+}
+
+/// Repeats idempotent work after refusals and outages.
+pub(crate) async fn repeat<T, F: Future<Output = SqlResult<T>>>(
+    store: &dyn Store,
+    work: impl Fn() -> F,
+) -> SqlResult<T> {
     let mut attempt = 0;
     loop {
-        let committed = async {
-            let txn: Arc<dyn Transaction> = store.begin(Begin::default()).await?.into();
-            let (result, writes) = work(txn.clone()).await?;
-            commit(&*txn, writes, ChecksSince::new(), &|| ())
-                .await
-                .map(|()| result)
-        };
-        match committed.await {
+        match work().await {
             Err(error) if may_pass(&error) && attempt < ATTEMPTS => {
                 let longest = LONGEST_PAUSE_MS.min(2 << attempt);
                 let jitter = meridian_sql_types::random::identifier() % longest.div_ceil(2);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{Transaction, Validation, last_key};
+use meridian_sql_ir::store::{Begin, Transaction, Validation, last_key};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_types::mutation::{Rule, is_broken};
@@ -162,6 +162,15 @@ impl Snapshot {
             ceilings: Mutex::default(),
             gaps: Gaps::default(),
         }))
+    }
+
+    /// Reads an earlier snapshot.
+    pub(crate) async fn at(shared: &Transactions, timestamp: u64) -> SqlResult<Arc<Self>> {
+        let begin = Begin {
+            at: Some(timestamp),
+            ..Begin::only_reading()
+        };
+        Self::read(shared.store().begin(begin).await?.into(), Vec::new()).await
     }
 
     pub(crate) fn is_suspended(&self) -> bool {

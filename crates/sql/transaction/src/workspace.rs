@@ -528,6 +528,16 @@ impl Workspace {
         self.state().checks.overlaps(span)
     }
 
+    /// It counts some keys from a snapshot of `other`, so it must know the layers of that one.
+    pub fn note_layers_of(&self, other: &Self) {
+        let theirs = other.state().seen.clone();
+        let seen = &mut self.state().seen;
+        seen.extend(theirs);
+        seen.sort_by_key(|(_, from)| *from);
+        let mut numbers = BTreeSet::new();
+        seen.retain(|(layer, _)| numbers.insert(layer.number));
+    }
+
     /// Writes of a key up to this timestamp are no conflict.
     pub fn set_floor(&self, key: Bytes, floor: u64) {
         let floors = &mut self.state().floors;

@@ -35,6 +35,7 @@
 //! PREFIX 'i' storage index                entries to be deleted: those of a dropped index. A stamp counts as above
 //! PREFIX 'j' index                        the job that builds an index
 //! PREFIX 'k' storage                      rows that are not to be deleted in spite of such a mark
+//! PREFIX 'k' number 0                     never written: deleted by the commit of an undo layer
 //! PREFIX 'l' kind number 'h'              the session that holds an advisory lock
 //! PREFIX 'l' kind number 'm' marker       deleted by transactions with the shared lock
 //! PREFIX 'l' kind number 'q'              never written: sessions queue for this key
@@ -512,7 +513,12 @@ pub fn kept(storage: u32) -> Bytes {
     key(b'k', &[storage]).into()
 }
 
-/// The range of all such marks.
+/// The commit of an undo layer deletes this key, so its tombstone tells when that happened.
+pub fn undo_commit(layer: u32) -> Bytes {
+    [&kept(layer)[..], &[0]].concat().into()
+}
+
+/// The range of all [`garbage`] marks.
 pub fn all_garbage() -> (Bytes, Bytes) {
     (key(b'g', &[]).into(), key(b'h', &[]).into())
 }

@@ -75,6 +75,7 @@ impl TransactionState {
     /// Counts each lock from the snapshot of `now`, if it can. Returns whether that holds for all.
     async fn note_late_grants(&mut self, skipped: &[Bytes], now: &Self, env: &Env) -> SqlResult<bool> {
         let mut are_passed = true;
+        self.workspace.note_layers_of(&now.workspace);
         for key in skipped {
             let is_tolerated = self.tolerates(key, now, env).await?;
             let granted = now.workspace.snapshot().filter(|_| is_tolerated);

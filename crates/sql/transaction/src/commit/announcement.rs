@@ -105,14 +105,21 @@ impl Commit {
         }
     }
 
-    /// Adds the list of layers to the writes of an attempt, if it publishes or revokes one. Returns
-    /// whether it has.
+    /// Adds the list of layers to the writes of an attempt, if it publishes, commits or revokes
+    /// one. Returns whether it has.
     pub(super) async fn write_list(&mut self, writes: &mut Vec<Write>) -> SqlResult<bool> {
         self.narrow_beside_layers();
         let mut list = List {
             published: self.snapshot.layers.clone(),
             announced: Vec::new(),
         };
+        let undo = self.partitioned.undo.as_ref().map(|undo| &undo.layer);
+        let is_listed = undo.is_none_or(|undo| list.published.contains(undo));
+        assert!(
+            is_listed || is_broken(Rule::LayerLease) || is_broken(Rule::UndoAbandoned),
+            "an undo layer is committed after its rollback"
+        );
+        list.published.retain(|layer| Some(layer) != undo);
         let mut revoked = Vec::new();
         for layer in &self.snapshot.announced {
             match self.must_revoke(layer).await? {
@@ -129,6 +136,7 @@ impl Commit {
                 );
                 list.published.push(own.clone());
             }
+            None if undo.is_some() => {}
             None if revoked.is_empty() => return Ok(false),
             // A commit that is refused, as for the publisher's row lock, should revoke nothing.
             None if self.touched.is_empty() && has_room(writes) => {}

@@ -2,11 +2,8 @@
 //!
 //! Storage tells which stretches of them were written. Only these are read in both snapshots.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
-use meridian_sql_ir::store::Begin;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::copy_columns;
 use meridian_sql_types::encoding::row::large::{Builder, split};
@@ -63,12 +60,7 @@ impl Commit {
         if written.is_empty() {
             return Ok(());
         }
-        let begin = Begin {
-            at: Some(since),
-            ..Begin::only_reading()
-        };
-        let txn = self.workspace.shared.store().begin(begin).await?;
-        let earlier = Snapshot::read(Arc::from(txn), Vec::new()).await?;
+        let earlier = Snapshot::at(&self.workspace.shared, since).await?;
         for part in written {
             self.compare_keys(part, &earlier).await?;
         }

@@ -1,4 +1,4 @@
-//! Divides a write set among the commit itself, its bulk loads, its unpublished ids and a layer.
+//! Divides a write set among the commit itself, its bulk loads, its unpublished ids and its layers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,19 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use super::CommitPhase;
 use super::markers::NarrowedMarkers;
+use super::undo::Undo;
 use crate::block::Version;
 use crate::checks::{Checked, References};
 use crate::layer::{Layer, Stager};
 use crate::lease::Lease;
 use crate::workspace::{Size, is_row_key};
 use crate::{Span, Workspace};
+
+/// What the commit of an undo layer adds: the list of layers, and three short keys.
+const UNDO_WRITES: Size = Size {
+    keys: 4,
+    bytes: 256 << 10,
+};
 
 #[derive(Default)]
 pub(super) struct PartitionedWrites {
@@ -29,6 +36,10 @@ pub(super) struct PartitionedWrites {
     /// The keys and marks of its exclusive leases, which need no checks. Ascending and disjoint.
     pub(super) exclusive: Vec<Span>,
     pub(super) staged: Option<Staged>,
+    /// The undo layer that it commits.
+    pub(super) undo: Option<Undo>,
+    /// It is a chunk, and fills the undo layer with this number.
+    pub(super) fills: Option<u32>,
 }
 
 pub(super) struct Staged {
@@ -90,6 +101,37 @@ impl PartitionedWrites {
         }
     }
 
+    /// Commits the keys that can go straight to their places. Returns the tables that need a layer
+    /// for the rest.
+    async fn store_in_place(&mut self, workspace: &Workspace) -> SqlResult<Vec<u32>> {
+        let mut stored = self.store_unpublished(workspace).await?;
+        let tables = layered_tables(workspace, &stored, Size::default()).await?;
+        self.undo = workspace.store_inserts(&tables).await?;
+        let Some(undo) = &self.undo else {
+            return Ok(tables);
+        };
+        self.leases.push(undo.lease.clone());
+        stored.extend(undo.sizes());
+        layered_tables(workspace, &stored, UNDO_WRITES).await
+    }
+
+    /// The tables whose keys it changes without writing them, as those of one layer.
+    pub(super) fn fenced(&self) -> Option<Layer> {
+        let staged = self.staged.iter().map(|staged| &staged.layer);
+        let mut layers = staged.chain(self.undo.iter().map(|undo| &undo.layer));
+        let mut all = layers.next()?.clone();
+        all.tables.extend(layers.flat_map(|layer| &layer.tables));
+        all.tables.sort_unstable();
+        all.tables.dedup();
+        Some(all)
+    }
+
+    /// Whether it commits or fills this layer.
+    pub(super) fn has_undo(&self, layer: &Layer) -> bool {
+        let committed = self.undo.as_ref().map(|undo| undo.layer.number);
+        committed.or(self.fills) == Some(layer.number)
+    }
+
     /// Commits the loads, and stages the layer if it needs one.
     async fn with_commits(workspace: &Workspace) -> SqlResult<Self> {
         let mut partitioned = Self::default();
@@ -100,11 +142,11 @@ impl PartitionedWrites {
             }
         }
         // A transaction that was large in one attempt is so in all later ones.
-        let stored = match workspace.is_large() {
-            true => partitioned.store_unpublished(workspace).await?,
+        let tables = match workspace.is_large() {
+            true => partitioned.store_in_place(workspace).await?,
             false => Vec::new(),
         };
-        let tables = workspace.with_marked_tables(layered_tables(workspace, &stored).await?);
+        let tables = workspace.with_marked_tables(tables);
         let done = Arc::<AtomicU64>::default();
         let (mut stager, mut earliest) = (None, BTreeMap::<u32, u64>::new());
         if !tables.is_empty() {
@@ -173,12 +215,13 @@ impl PartitionedWrites {
     }
 }
 
-/// `stored`: the storage id and size of each exclusive lease, whose mark the commit deletes.
-async fn layered_tables(workspace: &Workspace, stored: &[(u32, Size)]) -> SqlResult<Vec<u32>> {
+/// `stored`: the storage id and size of each part that is in its place. The commit writes a mark or
+/// a fence for it, and needs room for `more`.
+async fn layered_tables(workspace: &Workspace, stored: &[(u32, Size)], more: Size) -> SqlResult<Vec<u32>> {
     let mut limit = workspace.commit_limit();
     let mark_bytes = workspace.write_bytes(&keys::dropped_index(0, 0), None);
-    limit.keys = limit.keys.saturating_sub(stored.len());
-    limit.bytes = limit.bytes.saturating_sub(stored.len() * mark_bytes);
+    limit.keys = limit.keys.saturating_sub(stored.len() + more.keys);
+    limit.bytes = limit.bytes.saturating_sub(stored.len() * mark_bytes + more.bytes);
     if !workspace.is_unlimited() || !workspace.is_large() || workspace.size_within(limit).await?.is_some() {
         return Ok(Vec::new());
     }

@@ -8,6 +8,9 @@
 //!
 //! A commit first folds the blocks with its keys. A key from snapshot A then has its conflict. A
 //! key from snapshot B is checked from the fold, because no other commit could write it until then.
+//!
+//! An undo layer is the reverse: its commit changes keys that owners and storage saw written
+//! earlier. So a key that it has hidden is refused here (R29b).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,17 +18,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{Begin, Validation};
+use meridian_sql_ir::store::Validation;
 use meridian_sql_types::SqlResult;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
 
-use super::Commit;
+use super::{Commit, validation};
 use crate::checks::Checked;
 use crate::layer::{Layer, block_keys, fold_blocks};
 use crate::run::Run;
 use crate::snapshot::Snapshot;
-use crate::workspace::is_row_key;
+use crate::workspace::{State, is_row_key};
 use crate::{Span, successor};
 
 /// What must be folded before a commit is sent.
@@ -40,8 +43,10 @@ pub(super) struct ReadLayer {
     pub(super) layer: Layer,
     /// A snapshot that has the layer.
     pub(super) at: u64,
-    /// The blocks that remained in that snapshot.
+    /// The blocks that remained in that snapshot; of a committed undo layer, all.
     pub(super) run: Arc<Run>,
+    /// The timestamp of its commit, if it is an undo layer.
+    pub(super) committed_at: Option<u64>,
     fold_times: Mutex<BTreeMap<usize, u64>>,
 }
 
@@ -99,7 +104,7 @@ impl Commit {
     pub(super) async fn obstacle(&mut self) -> SqlResult<Option<Obstacle>> {
         self.narrow_beside_layers();
         for layer in &self.snapshot.layers {
-            if !self.footprint.meets(layer) {
+            if !self.footprint.meets(layer) || self.partitioned.has_undo(layer) {
                 continue;
             }
             if !self.may_pass(layer) {
@@ -112,7 +117,10 @@ impl Commit {
             if !blocks.is_empty() && !is_broken(Rule::LayerBlocks) {
                 return Ok(Some(Obstacle::Blocks(layer.clone(), blocks)));
             }
-            self.passed_layers.push(layer.number);
+            // An undo layer may get further blocks.
+            if layer.undo_lease.is_none() {
+                self.passed_layers.push(layer.number);
+            }
         }
         Ok(None)
     }
@@ -163,9 +171,13 @@ impl Commit {
             return self.wait_for_fold(layer).await;
         };
         self.waits.unlock_fences().await;
+        if layer.undo_lease.is_some() {
+            // A commit that loses anyway should not roll the other transaction back.
+            self.look_for_conflicts().await?;
+        }
         let shared = &self.workspace.shared;
         let run = self.snapshot.run_of(shared, layer).await?;
-        fold_blocks(shared, layer.number, &run.directory, blocks).await
+        fold_blocks(shared, layer, &run.directory, blocks).await
     }
 
     /// Whether the owners may refuse it for a write in this table that it has read from a layer.
@@ -174,26 +186,52 @@ impl Commit {
         !self.horizon.is_validated() && state.seen.iter().any(|(layer, _)| layer.covers(storage))
     }
 
+    /// Whether an undo layer that it has read may have been committed since.
+    pub(super) fn has_missed_undo(&self, state: &State) -> bool {
+        state.seen.iter().any(|(layer, _)| {
+            layer.undo_lease.is_some()
+                && !self.horizon.is_validated()
+                && self.footprint.meets(layer)
+                && !self.snapshot.layers.contains(layer)
+        })
+    }
+
+    /// The timestamp at which an undo layer was committed, if that is after `since`.
+    async fn committed_at(&self, layer: &Layer, since: u64) -> SqlResult<Option<u64>> {
+        if layer.undo_lease.is_none()
+            || self.snapshot.layers.contains(layer)
+            || is_broken(Rule::UndoCommitted)
+        {
+            return Ok(None);
+        }
+        let (storage, key) = (validation(&*self.snapshot.txn)?, keys::undo_commit(layer.number));
+        Ok(storage
+            .first_change(since, vec![key], Vec::new())
+            .await?
+            .map(|(_, at)| at))
+    }
+
     /// The layers whose folds its validation must disregard, the oldest first.
     pub(super) async fn read_layers(&self) -> SqlResult<Vec<Arc<ReadLayer>>> {
         let (shared, mut read) = (&self.workspace.shared, Vec::new());
         let seen = self.workspace.state().seen.clone();
         for (layer, from) in seen {
-            if self.horizon.is_validated() || !self.footprint.meets(&layer) {
+            if self.horizon.is_validated()
+                || !self.footprint.meets(&layer)
+                || self.partitioned.has_undo(&layer)
+            {
                 continue;
             }
             let at = from.max(self.earliest_snapshot());
-            let begin = Begin {
-                at: Some(at),
-                ..Begin::only_reading()
-            };
-            let snapshot = Snapshot::read(shared.store().begin(begin).await?.into(), Vec::new()).await?;
+            let committed_at = self.committed_at(&layer, at).await?;
+            let snapshot = Snapshot::at(shared, committed_at.map_or(at, |commit| commit - 1)).await?;
             if snapshot.layers.contains(&layer) {
                 let run = snapshot.run_of(shared, &layer).await?;
                 read.push(Arc::new(ReadLayer {
                     layer,
                     at,
                     run,
+                    committed_at,
                     fold_times: Mutex::default(),
                 }));
             }

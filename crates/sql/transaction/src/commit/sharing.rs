@@ -45,6 +45,7 @@ impl Commit {
     pub(super) fn shares_table_with(&self, layer: &Layer) -> bool {
         self.own_layer()
             .is_some_and(|own| own != layer && own.shares_table_with(layer))
+            && !self.partitioned.has_undo(layer)
     }
 
     /// Whether its layer can be published while others have its tables.

@@ -17,7 +17,9 @@ use meridian_types::Write;
 use meridian_types::mutation::PATHS;
 
 use super::partition::PartitionedWrites;
+use super::undo::{RolledBack, Undo};
 use super::{CommitPhase, validation};
+use crate::block::Version;
 use crate::lease::Lease;
 use crate::overlay::Writes;
 use crate::pipeline::{persist, write};
@@ -26,9 +28,9 @@ use crate::workspace::{Size, is_row_key};
 use crate::{CHUNK_BYTES, Span, Workspace, successor};
 
 /// A lease costs a commit, so its keys must exceed this fraction of what a commit takes.
-const LEAST_FRACTION: usize = 16;
+pub(super) const LEAST_FRACTION: usize = 16;
 /// Each lease adds a write to the commit, and may split two of its checks.
-const MAX_LEASES: usize = 500;
+pub(super) const MAX_LEASES: usize = 500;
 const IN_FLIGHT: usize = 3;
 
 /// The row keys under a storage id, or those of one of its indexes.
@@ -75,7 +77,8 @@ impl Target {
     }
 }
 
-/// The keys under ids that no committed descriptor has: mostly those of a large transaction itself.
+/// The keys that are in their places before their commit: mostly those of a large transaction
+/// itself.
 #[derive(Default)]
 pub(crate) struct Unpublished {
     /// Those that the present attempt publishes, with their tables.
@@ -86,6 +89,9 @@ pub(crate) struct Unpublished {
     pub(crate) omitted: Vec<Span>,
     /// The storage ids that others had not published in a snapshot, with its timestamp.
     pub(crate) hidden: BTreeMap<u32, Option<u64>>,
+    pub(super) undo: Option<Undo>,
+    /// It has no second undo layer.
+    pub(super) rolled_back: Option<Arc<RolledBack>>,
 }
 
 impl Unpublished {
@@ -93,6 +99,7 @@ impl Unpublished {
     pub(crate) fn has_lease_in(&self, storage: u32) -> bool {
         let next = self.leased.range(Target { storage, index: None }..).next();
         next.is_some_and(|(target, _)| target.storage == storage)
+            || self.undo.as_ref().is_some_and(|undo| undo.layer.covers(storage))
     }
 
     /// Whether one of its own chunks may have stored this key.
@@ -115,10 +122,19 @@ struct Leased {
 
 /// Tells apart the states of a target in the buffer: each attempt begins a new epoch.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Contents {
-    size: Size,
-    last_epoch: u64,
+pub(super) struct Contents {
+    pub(super) size: Size,
+    pub(super) last_epoch: u64,
     has_values: bool,
+}
+
+impl Contents {
+    /// Counts a write of so many bytes.
+    pub(super) fn add(&mut self, bytes: usize, version: &Version) {
+        self.size.add(Size { keys: 1, bytes });
+        self.last_epoch = self.last_epoch.max(version.epoch);
+        self.has_values |= version.value.is_some();
+    }
 }
 
 /// Only a replay, which takes other ids, can commit the transaction.
@@ -162,8 +178,8 @@ impl Workspace {
         change(self.state().unpublished.get_or_insert_default().as_mut())
     }
 
-    fn omit(&self, target: Target) {
-        self.with_unpublished(|unpublished| insert_sorted(&mut unpublished.omitted, target.span()));
+    pub(super) fn omit(&self, span: Span) {
+        self.with_unpublished(|unpublished| insert_sorted(&mut unpublished.omitted, span));
     }
 
     pub(crate) fn writes_within(&self, span: &Span) -> Writes {
@@ -181,21 +197,18 @@ impl Workspace {
                 && version.value.is_some()
                 && target.is_unpublished(committed.table_stored_at(target.storage))
             {
-                self.omit(target);
+                self.omit(target.span());
             }
         }
         Ok(())
     }
 
-    async fn contents_of(&self, target: Target) -> SqlResult<Contents> {
-        let (mut writes, mut contents) = (self.writes_within(&target.span()), Contents::default());
+    pub(super) async fn contents_of(&self, span: Span) -> SqlResult<Contents> {
+        let (mut writes, mut contents) = (self.writes_within(&span), Contents::default());
         while let Some((key, version)) = writes.next().await? {
             // Each attempt deletes the markers of its locks anew.
             if version.value.is_some() || keys::index_of(&key) != Some(0) {
-                let bytes = self.write_bytes(&key, version.value.as_ref());
-                contents.size.add(Size { keys: 1, bytes });
-                contents.last_epoch = contents.last_epoch.max(version.epoch);
-                contents.has_values |= version.value.is_some();
+                contents.add(self.write_bytes(&key, version.value.as_ref()), &version);
             }
         }
         Ok(contents)
@@ -327,19 +340,19 @@ impl PartitionedWrites {
             if !is_candidate {
                 continue;
             }
-            let contents = workspace.contents_of(target).await?;
+            let contents = workspace.contents_of(target.span()).await?;
             self.leases.push(match earlier {
                 Some(earlier) if earlier.stored == Some(contents) => earlier.lease.clone(),
                 Some(_) => return Err(needs_other_id()),
                 None if contents.size.is_within(least) => continue,
                 // ON COMMIT DELETE ROWS deletes anew in each attempt, which no lease would outlast.
                 None if !contents.has_values => {
-                    workspace.omit(target);
+                    workspace.omit(target.span());
                     continue;
                 }
                 None => workspace.store_target(target, table, contents).await?,
             });
-            workspace.omit(target);
+            workspace.omit(target.span());
             insert_sorted(&mut self.exclusive, target.span());
             insert_sorted(&mut self.exclusive, (target.mark(), successor(&target.mark())));
             sizes.push((target.storage, contents.size));

@@ -196,6 +196,9 @@ impl Batch {
                 parts.push((position, checked));
                 continue;
             };
+            if let Some(at) = read.committed_at {
+                return Err(Refusal::Conflict(key, at).error());
+            }
             let ((start, end), after) = (checked, successor(&key));
             if end.as_ref().is_some_and(|end| after < *end) {
                 parts.push((position + 1, (after, end)));
@@ -228,7 +231,11 @@ impl Batch {
     /// The position of the last of these layers that may have had the keys in their snapshot.
     fn last_layer_in(&self, layers: usize, checked: &Checked, since: u64) -> Option<usize> {
         self.read_layers[..layers].iter().rposition(|read| {
-            read.at <= since && table_of(checked).is_some_and(|storage| read.layer.covers(storage))
+            let is_covered = table_of(checked).map(|storage| read.layer.covers(storage));
+            match read.committed_at {
+                Some(at) => since < at && is_covered != Some(false),
+                None => read.at <= since && is_covered == Some(true),
+            }
         })
     }
 
@@ -348,19 +355,24 @@ impl Commit {
 
     /// Asks storage whether one of its keys has changed up to the snapshot of the next attempt.
     pub(super) async fn validate(&mut self) -> SqlResult<()> {
-        if !is_broken(Rule::OldChecks)
-            && let Err(error) = self.ask_storage().await
-        {
-            if let Some(key) = error.refusal().and_then(Refusal::key) {
-                self.note_lost_row(key);
-            }
-            return Err(error);
-        }
+        self.look_for_conflicts().await?;
         self.horizon.validated = self.snapshot.timestamp.unwrap_or_default();
         if self.announcement == Announcement::Compared {
             self.announcement = Announcement::Validated;
         }
         Ok(())
+    }
+
+    /// The same, but its keys are still checked from their own snapshots afterwards.
+    pub(super) async fn look_for_conflicts(&self) -> SqlResult<()> {
+        if is_broken(Rule::OldChecks) {
+            return Ok(());
+        }
+        self.ask_storage().await.inspect_err(|error| {
+            if let Some(key) = error.refusal().and_then(Refusal::key) {
+                self.note_lost_row(key);
+            }
+        })
     }
 
     /// Those under FOR KEY SHARE are validated at once.
@@ -453,9 +465,14 @@ impl Commit {
         }
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());
         self.workspace.enter(CommitPhase::Validating, &done, staged.keys);
+        let rolled_back = (self.workspace.state().unpublished.as_ref()).and_then(|it| it.rolled_back.clone());
         while let Some((key, version)) = writes.next().await? {
             if is_row_key(&key) && keys::storage(&key).is_some_and(|storage| staged.layer.covers(storage)) {
-                if let Some(since) = self.horizon.of_write(&key, version.since, now) {
+                let since = self.horizon.of_write(&key, version.since, now);
+                let freed = rolled_back
+                    .as_ref()
+                    .map_or(0, |undo| undo.folded_at(&key, &version));
+                if let Some(since) = since.map(|since| since.max(freed)).filter(|since| *since < now) {
                     batch.add(storage, (key.clone(), None), since).await?;
                 }
                 if let Some(&(markers, since)) = keys::storage(&key).and_then(|table| marked.get(&table))

@@ -221,7 +221,8 @@ impl Commit {
 
     /// Keeps writers from the tables of its layer, and layers from its other tables.
     pub(super) async fn lock_fences(&mut self) -> SqlResult<()> {
-        let own = self.partitioned.staged.as_ref().map(|staged| &staged.layer);
+        let fenced = self.partitioned.fenced();
+        let own = fenced.as_ref();
         if own.is_none() && !self.waits.needs_fences {
             return Ok(());
         }
@@ -341,7 +342,7 @@ impl Commit {
                 Ok(())
             });
             let ended = self.workspace.shared.store().spawn(ended.boxed());
-            match self.snapshot.layers.is_empty() && self.settings.lock_timeout_ms == 0 {
+            match !self.has_other_layer() && self.settings.lock_timeout_ms == 0 {
                 true => drop(select(ended, fold.slowed).await),
                 false => drop(ended.await),
             }
@@ -351,12 +352,7 @@ impl Commit {
     /// The owners do not see the keys of a layer, so it waits for their locks itself (R24). Returns
     /// whether it had to, and has given up its earlier locks.
     pub(super) async fn wait_for_row_locks(&mut self) -> SqlResult<bool> {
-        let Some(layer) = self
-            .partitioned
-            .staged
-            .as_ref()
-            .map(|staged| staged.layer.clone())
-        else {
+        let Some(layer) = self.partitioned.fenced() else {
             return Ok(false);
         };
         if !self.waits.has_all_rows {

@@ -23,10 +23,10 @@ use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
 use parking_lot::Mutex;
 
+use super::list::{allow_fold, is_leased};
 use super::pace::{IN_FLIGHT, Pace, Step};
 use super::{Layer, List, block_keys, busy_key, fence_value, joined, revoke};
 use crate::block::{Block, BlockInfo};
-use crate::lease::check_mark;
 use crate::pipeline::{Pipeline, persist, write};
 use crate::snapshot::Snapshot;
 use crate::{Throttle, Transactions, logged};
@@ -143,22 +143,23 @@ async fn reader(shared: &Transactions) -> SqlResult<Box<dyn Transaction>> {
     shared.store().begin(Begin::only_reading()).await
 }
 
-/// Folds all published layers, and revokes the announcements of those whose lease has ended.
+/// Folds all published layers but the undo layers of open transactions, and revokes the
+/// announcements of those whose lease has ended.
 pub(crate) async fn fold_all(shared: &Arc<Transactions>) -> SqlResult<()> {
     let txn = reader(shared).await?;
-    let list = List::read(&*txn).await?;
+    let (list, mut folds) = (List::read(&*txn).await?, Vec::new());
     for layer in &list.announced {
-        let mark = txn
-            .get(vec![keys::garbage(layer.number)], false)
-            .await?
-            .pop()
-            .flatten();
-        if check_mark(mark.as_ref()).is_err() {
+        if !is_leased(&*txn, layer.number).await? {
             revoke(shared, &[layer.number]).await?;
         }
     }
+    for layer in &list.published {
+        match layer.undo_lease {
+            Some(lease) if is_leased(&*txn, lease).await? => {}
+            _ => folds.push(Fold::of(shared, layer).ended),
+        }
+    }
     drop(txn);
-    let folds = list.published.iter().map(|layer| Fold::of(shared, layer).ended);
     futures::future::join_all(folds).await.into_iter().collect()
 }
 
@@ -170,6 +171,9 @@ async fn fold(
     is_contended: &AtomicBool,
     mut on_yield: impl FnMut(),
 ) -> SqlResult<()> {
+    if !allow_fold(shared, layer).await? {
+        return Ok(());
+    }
     let admits_writers = {
         let txn = reader(shared).await?;
         if !List::read(&*txn).await?.published.contains(layer) {
@@ -246,11 +250,14 @@ async fn fold_and_remove(
 /// Folds the blocks at these positions of the directory, for a commit that waits for them.
 pub(crate) async fn fold_blocks(
     shared: &Transactions,
-    number: u32,
+    layer: &Layer,
     directory: &Arc<[BlockInfo]>,
     blocks: &[usize],
 ) -> SqlResult<()> {
-    let pace = Pace::default();
+    if !allow_fold(shared, layer).await? {
+        return Ok(());
+    }
+    let (number, pace) = (layer.number, Pace::default());
     fold_in_chunks(shared, number, directory, blocks, &Arc::default(), pace, |_| {
         false
     })

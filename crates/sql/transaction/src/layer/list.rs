@@ -1,5 +1,7 @@
-//! The list of layers, which every snapshot reads, and the commits that change its announcements.
+//! The list of layers, which every snapshot reads, and the commits that change it for a layer which
+//! is not committed yet.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -8,15 +10,19 @@ use meridian_sql_ir::store::{CommitOptions, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Write;
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::Layer;
 use crate::Transactions;
 use crate::block::damaged;
+use crate::lease::check_mark;
 use crate::pipeline::{persist, write};
 
 const FORMAT: u8 = 1;
 /// From cluster version 14, and only while there are announcements.
 const ANNOUNCING_FORMAT: u8 = 2;
+/// From cluster version 18, and only while there are undo layers.
+const UNDO_FORMAT: u8 = 3;
 const FENCES_PER_READ: usize = 1_000;
 
 /// The value of [`keys::layers`].
@@ -39,6 +45,7 @@ fn take_layer(rest: &mut &[u8]) -> SqlResult<Layer> {
         number,
         pages,
         tables,
+        undo_lease: None,
     })
 }
 
@@ -48,7 +55,13 @@ impl List {
         let Some((format, mut rest)) = record.and_then(|record| record.split_first()) else {
             return Ok(list);
         };
-        if *format == ANNOUNCING_FORMAT {
+        let mut undo_leases = BTreeMap::new();
+        if *format == UNDO_FORMAT {
+            for _ in 0..take_number(&mut rest)? {
+                undo_leases.insert(take_number(&mut rest)?, take_number(&mut rest)?);
+            }
+        }
+        if [ANNOUNCING_FORMAT, UNDO_FORMAT].contains(format) {
             for _ in 0..take_number(&mut rest)? {
                 list.announced.push(take_layer(&mut rest)?);
             }
@@ -58,7 +71,9 @@ impl List {
                 .hint("Use the version of Meridian that has written them, or a later one."));
         }
         while !rest.is_empty() {
-            list.published.push(take_layer(&mut rest)?);
+            let mut layer = take_layer(&mut rest)?;
+            layer.undo_lease = undo_leases.remove(&layer.number);
+            list.published.push(layer);
         }
         Ok(list)
     }
@@ -70,8 +85,14 @@ impl List {
 
     pub(crate) fn to_write(&self) -> Write {
         let mut out = vec![FORMAT];
-        if !self.announced.is_empty() {
-            out[0] = ANNOUNCING_FORMAT;
+        let undo = (self.published.iter()).filter_map(|layer| Some([layer.number, layer.undo_lease?]));
+        if let count @ 1.. = undo.clone().count() {
+            out[0] = UNDO_FORMAT;
+            out.put_u32(count as u32);
+            undo.flatten().for_each(|number| out.put_u32(number));
+        }
+        if out[0] == UNDO_FORMAT || !self.announced.is_empty() {
+            out[0] = out[0].max(ANNOUNCING_FORMAT);
             out.put_u32(self.announced.len() as u32);
         }
         for layer in self.announced.iter().chain(&self.published) {
@@ -95,25 +116,68 @@ fn pass_locks_and_reserve(txn: &dyn Transaction) {
     }
 }
 
-/// Lists a staged layer as announced, and writes its fences as they are.
+/// Writes the list, and the fences of a layer as they are, so that later writers see the list.
+async fn relist(txn: &dyn Transaction, list: &List, layer: &Layer) -> SqlResult<Vec<Write>> {
+    let mut writes = vec![list.to_write()];
+    for tables in layer.tables.chunks(FENCES_PER_READ) {
+        let fences: Vec<Bytes> = tables.iter().copied().map(keys::fence).collect();
+        let values = txn.get(fences.clone(), false).await?;
+        writes.extend(
+            fences
+                .into_iter()
+                .zip(values)
+                .map(|(key, value)| write(key, value)),
+        );
+    }
+    pass_locks_and_reserve(txn);
+    Ok(writes)
+}
+
+/// Lists a staged layer as announced.
 pub(crate) async fn announce(shared: &Transactions, layer: &Layer) -> SqlResult<()> {
     let work = |txn: Arc<dyn Transaction>| async move {
         let mut list = List::read(&*txn).await?;
         list.announced.retain(|other| other != layer);
         list.announced.push(layer.clone());
-        let mut writes = vec![list.to_write()];
-        for tables in layer.tables.chunks(FENCES_PER_READ) {
-            let fences: Vec<Bytes> = tables.iter().copied().map(keys::fence).collect();
-            let values = txn.get(fences.clone(), false).await?;
-            writes.extend(
-                fences
-                    .into_iter()
-                    .zip(values)
-                    .map(|(key, value)| write(key, value)),
-            );
+        Ok(((), relist(&*txn, &list, layer).await?))
+    };
+    persist(&**shared.store(), work).await
+}
+
+/// Publishes an undo layer, whose directory is staged. It has no blocks yet, so it hides nothing.
+pub(crate) async fn list_undo(shared: &Transactions, layer: &Layer) -> SqlResult<()> {
+    let work = |txn: Arc<dyn Transaction>| async move {
+        let (mut list, mark) = (List::read(&*txn).await?, keys::garbage(layer.number));
+        if list.published.contains(layer) {
+            return Ok(((), Vec::new()));
         }
-        pass_locks_and_reserve(&*txn);
+        check_mark(txn.get(vec![mark.clone()], false).await?.pop().flatten().as_ref())?;
+        list.published.push(layer.clone());
+        let mut writes = relist(&*txn, &list, layer).await?;
+        writes.push(write(mark, None));
         Ok(((), writes))
+    };
+    persist(&**shared.store(), work).await
+}
+
+/// Whether the lease with this number still holds.
+pub(super) async fn is_leased(txn: &dyn Transaction, number: u32) -> SqlResult<bool> {
+    let mark = txn.get(vec![keys::garbage(number)], false).await?.pop();
+    Ok(check_mark(mark.flatten().as_ref()).is_ok())
+}
+
+/// Must precede the fold of a layer, and abandons it if it is an undo layer. Returns `false` if
+/// that is gone: it may be committed, and a fold would delete its rows.
+pub(super) async fn allow_fold(shared: &Transactions, layer: &Layer) -> SqlResult<bool> {
+    let Some(lease) = layer.undo_lease else {
+        return Ok(true);
+    };
+    let work = |txn: Arc<dyn Transaction>| async move {
+        let is_listed = List::read(&*txn).await?.published.contains(layer);
+        let must_end = is_listed && is_leased(&*txn, lease).await? && !is_broken(Rule::UndoAbandoned);
+        pass_locks_and_reserve(&*txn);
+        let ended = must_end.then(|| write(keys::garbage(lease), Some(Bytes::new())));
+        Ok((is_listed, Vec::from_iter(ended)))
     };
     persist(&**shared.store(), work).await
 }

@@ -8,7 +8,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{CommitOptions, KeyValue, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 
-use super::{Layer, PART_BYTES, block_keys, encode_info, page_key};
+use super::{Layer, block_parts, encode_info, page_key};
 use crate::block::{BlockInfo, BlockWriter, Version};
 use crate::lease::{Lease, check_mark};
 use crate::pipeline::{persist, write};
@@ -80,6 +80,12 @@ impl Stager {
         self.send_if_full().await
     }
 
+    /// Adds a block to the directory alone.
+    pub(crate) async fn add_absent_block(&mut self, info: &BlockInfo) -> SqlResult<()> {
+        self.add_info(info);
+        self.send_if_full().await
+    }
+
     /// Adds a part of row events. A stager takes these or writes, never both.
     pub(crate) async fn add_events(&mut self, part: u32, bytes: Bytes) -> SqlResult<()> {
         self.chunk_bytes += bytes.len();
@@ -106,10 +112,13 @@ impl Stager {
     }
 
     fn add_block(&mut self, info: &BlockInfo, block: &Bytes) {
-        let parts = block.chunks(PART_BYTES).map(|part| block.slice_ref(part));
         self.chunk
-            .extend(block_keys(self.lease.number, self.blocks, info).zip(parts));
+            .extend(block_parts(self.lease.number, self.blocks, info, block));
         self.chunk_bytes += block.len();
+        self.add_info(info);
+    }
+
+    fn add_info(&mut self, info: &BlockInfo) {
         self.blocks += 1;
         encode_info(info, &mut self.page);
         if self.page.len() >= PAGE_BYTES {
@@ -168,6 +177,7 @@ impl Stager {
                 number,
                 pages,
                 tables,
+                undo_lease: None,
             },
             self.lease,
         ))

@@ -2,7 +2,7 @@
 //! storage, and then all reads wait.
 //!
 //! The clients of other processes are noticed only if they write a table of the transaction, other
-//! than one that it loads or gives a new index.
+//! than one that it loads, fills beneath an undo layer, or gives a new index.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -97,6 +97,11 @@ impl Staging {
             Ok(())
         });
         Ok(())
+    }
+
+    /// The next commit gives way.
+    pub(crate) fn note_writer(&self) {
+        self.lookout.has_seen_writer.store(true, Relaxed);
     }
 
     /// Waits for all commits.

@@ -22,12 +22,12 @@ use crate::pipeline::commit_key_by_key;
 use crate::retry::{Facts, Next, decide};
 
 impl Workspace {
-    fn strong(&self) -> Arc<Self> {
+    pub(crate) fn strong(&self) -> Arc<Self> {
         self.this.upgrade().expect("a workspace lives in an Arc")
     }
 
     /// Commits, and repeats that after incidental refusals.
-    async fn submit(&self, mut submission: Submission) -> SqlResult<()> {
+    pub(crate) async fn submit(&self, mut submission: Submission) -> SqlResult<()> {
         let this = self.strong();
         while let Err(error) = submission.send(&this).await {
             let facts = Facts {
@@ -196,7 +196,7 @@ impl Validation for Workspace {
             return commit_key_by_key(self, writes, on_commit).boxed();
         };
         async move {
-            let submission = Submission::of_chunk(&self.strong(), writes, since)?;
+            let submission = Submission::of_chunk(&self.strong(), writes, since, None)?;
             on_commit();
             self.submit(submission).await
         }

@@ -12,6 +12,7 @@ mod retry;
 mod sharing;
 mod staging;
 mod store;
+mod undo;
 mod unpublished;
 
 use std::sync::Arc;

@@ -55,6 +55,7 @@ pub struct State {
     pub has_large_data: bool,
     pub has_ordered_layers: bool,
     pub has_shared_layers: bool,
+    pub has_undo_layers: bool,
     /// So many of the next upgrades of fences end in a deadlock.
     pub fence_deadlocks: usize,
     pub has_lockers: bool,
@@ -99,6 +100,17 @@ impl TestStore {
         let state = &mut *self.state();
         state.now += seconds * 1_000_000_000 + 1;
         state.forgotten = state.now;
+    }
+
+    /// The size of all values that were ever committed.
+    pub fn written_bytes(&self) -> usize {
+        let state = self.state();
+        let values = state
+            .versions
+            .values()
+            .flatten()
+            .filter_map(|(_, value)| value.as_ref());
+        values.map(Bytes::len).sum()
     }
 
     /// The keys that exist now.
@@ -391,6 +403,7 @@ impl Validation for Txn {
         let state = self.store.state();
         match state.has_old_version {
             true => ClusterVersion::INCLUDED_COLUMNS,
+            false if state.has_undo_layers => ClusterVersion::UNDO_LAYERS,
             false if state.has_shared_layers => ClusterVersion::SHARED_LAYERS,
             false if state.has_ordered_layers => ClusterVersion::WIDER_LIMITS,
             false if state.has_large_data => ClusterVersion::LARGE_DATA,

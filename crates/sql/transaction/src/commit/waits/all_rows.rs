@@ -10,6 +10,7 @@ use meridian_types::limits::MAX_BATCH_KEYS;
 use meridian_types::{LockEntry, LockList, LockRequest, LockerId, MAX_PACKED_BYTES, TableKey};
 
 use super::write_lock;
+use crate::buffer::ALL;
 use crate::commit::Commit;
 use crate::layer::Layer;
 
@@ -30,7 +31,7 @@ impl Commit {
     pub(super) async fn lock_all_rows(&mut self, layer: &Layer) -> SqlResult<()> {
         // The holders may be waiting for its fences.
         self.waits.end().await;
-        let (mut writes, mut all) = (self.workspace.write_set(), LockList::default());
+        let (mut writes, mut all) = (self.workspace.writes_within(&ALL), LockList::default());
         let mut memory = self.workspace.buffer.budget.reserve(0)?;
         while let Some((key, version)) = writes.next().await? {
             if self.is_lockable(&key, layer) {

@@ -1,0 +1,447 @@
+//! Writes the keys of a large insert straight to their places, beneath an *undo layer* (R29b).
+//!
+//! ```text
+//! stage     some commits   the directory of a layer that has a tombstone for each key
+//! list      one commit     the layer in the list of layers, still without blocks
+//! fill      many commits   each writes some blocks, and beneath them the values of their keys
+//! commit    ONE commit     the list without the layer, the fences of its tables, other writes
+//! ```
+//!
+//! Readers merge it like any layer, so the keys stay absent until the commit. Its fold is the
+//! rollback. Whoever needs a block folded first *abandons* the layer, by ending its lease. The
+//! transaction then stages these keys as an ordinary layer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_types::error::Refusal;
+use meridian_sql_types::random::identifier;
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
+use meridian_types::{LockerId, Write};
+
+use super::unpublished::{Contents, LEAST_FRACTION, MAX_LEASES};
+use super::{CommitPhase, Submission, around, validation};
+use crate::block::{BlockInfo, BlockWriter, Version};
+use crate::layer::{Fold, Layer, Stager, block_keys, block_parts, busy_key, list_undo};
+use crate::lease::Lease;
+use crate::overlay::Writes;
+use crate::pipeline::{repeat, write};
+use crate::snapshot::Snapshot;
+use crate::throttle::Staging;
+use crate::workspace::Size;
+use crate::{CHUNK_BYTES, Span, Workspace, logged};
+
+const IN_FLIGHT: usize = 3;
+
+/// The undo layer of a transaction. It outlasts an attempt to commit, so a redo writes nothing
+/// again.
+#[derive(Clone)]
+pub(super) struct Undo {
+    pub(super) layer: Layer,
+    pub(super) lease: Arc<Lease>,
+    directory: Arc<[BlockInfo]>,
+    /// Those of its tables, by their storage.
+    contents: BTreeMap<u32, Contents>,
+    is_filled: bool,
+}
+
+/// What remains of an undo layer after its rollback.
+pub(super) struct RolledBack {
+    /// Later writes of the transaction were not in it.
+    last_epoch: u64,
+    /// The blocks that were filled, each with the timestamp of its fold. Ascending.
+    folds: Vec<(BlockInfo, u64)>,
+}
+
+impl RolledBack {
+    /// A write is checked only from this timestamp: its chunk has checked it until it was hidden,
+    /// and nobody else could write it before the fold. 0: it was in no chunk.
+    pub(super) fn folded_at(&self, key: &Bytes, version: &Version) -> u64 {
+        let next = self
+            .folds
+            .get(self.folds.partition_point(|(info, _)| info.last < *key));
+        let fold = next.filter(|(info, _)| info.first <= *key && version.epoch <= self.last_epoch);
+        fold.map_or(0, |(_, at)| *at)
+    }
+}
+
+/// The keys of the rows, index entries and large values of a table.
+fn entries_of(storage: u32) -> Span {
+    (keys::lock_markers(storage).1, keys::table_contents(storage).1)
+}
+
+/// Cuts the writes of a table into blocks, always in the same way.
+struct Blocks {
+    writes: Writes,
+    writer: BlockWriter,
+    next: Option<(Bytes, Version)>,
+}
+
+struct Block {
+    info: BlockInfo,
+    tombstones: Bytes,
+    writes: Vec<(Bytes, Version)>,
+    /// Of these keys and values.
+    bytes: usize,
+}
+
+impl Blocks {
+    async fn of(workspace: &Workspace, storage: u32) -> SqlResult<Self> {
+        let mut writes = workspace.writes_within(&entries_of(storage));
+        Ok(Self {
+            next: writes.next().await?,
+            writes,
+            writer: BlockWriter::new(false, workspace.shared.resources.thresholds.chunk_keys()),
+        })
+    }
+
+    /// A block has keys of one index, whose values take at most about half a chunk.
+    async fn next(&mut self) -> SqlResult<Option<Block>> {
+        let (mut writes, mut bytes) = (Vec::new(), 0);
+        while let Some((key, version)) = self.next.take() {
+            self.next = self.writes.next().await?;
+            bytes += key.len() + version.value_bytes();
+            let is_last = bytes >= CHUNK_BYTES / 2
+                || (self.next.as_ref()).is_none_or(|(next, _)| keys::index_of(next) != keys::index_of(&key));
+            let full = self.writer.add(key.clone(), &[Version::default()]);
+            writes.push((key, version));
+            if let Some((info, tombstones)) = full.or_else(|| is_last.then(|| self.writer.finish())?) {
+                return Ok(Some(Block {
+                    info,
+                    tombstones,
+                    writes,
+                    bytes,
+                }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// What all chunks of an undo layer have in common.
+struct Filling {
+    /// The transaction that they belong to.
+    owner: Arc<Workspace>,
+    undo: Undo,
+    /// The snapshot in which none of their keys existed.
+    since: u64,
+    /// Another process has asked them to give way.
+    is_asked: AtomicBool,
+    is_refused: AtomicBool,
+}
+
+/// Whole blocks for one commit.
+#[derive(Default)]
+struct Chunk {
+    values: Vec<Write>,
+    parts: Vec<Write>,
+    bytes: usize,
+}
+
+impl Filling {
+    async fn start(self: &Arc<Self>, staging: &mut Staging, chunk: Chunk) -> SqlResult<()> {
+        if self.is_asked.load(Relaxed) {
+            staging.note_writer();
+        }
+        let (this, count) = (self.clone(), chunk.values.len());
+        let commit = async move {
+            let snapshot = repeat(&**this.owner.shared.store(), || this.commit(&chunk)).await?;
+            this.is_refused.fetch_or(snapshot.is_none(), Relaxed);
+            Ok(snapshot)
+        };
+        staging.start(count, commit).await
+    }
+
+    /// Commits a chunk like a client's transaction from `since`, so it respects the writes, locks
+    /// and layers of others. Returns its snapshot. `None`: it is refused.
+    async fn commit(&self, chunk: &Chunk) -> SqlResult<Option<u64>> {
+        let (shared, Undo { layer, lease, .. }) = (&self.owner.shared, &self.undo);
+        let first_part = chunk.parts.first().map(|part| part.key.0.clone());
+        let wanted = Vec::from_iter(
+            [lease.mark.clone(), busy_key(layer.number)]
+                .into_iter()
+                .chain(first_part),
+        );
+        let txn = shared.begin(Begin::default(), wanted.clone()).await?;
+        let (found, now) = (txn.get(wanted, false).await?, txn.snapshot());
+        if lease.check(found[0].as_ref()).is_err() {
+            return Ok(None);
+        }
+        self.is_asked.fetch_or(found[1].is_some(), Relaxed);
+        if found.get(2).is_some_and(Option::is_some) {
+            // An attempt with an unknown outcome has committed it.
+            return Ok(now);
+        }
+        // No chunk may follow the abandonment, or land in a table that another session has locked.
+        let tables = chunk
+            .values
+            .chunk_by(|a, b| keys::storage(&a.key.0) == keys::storage(&b.key.0));
+        let versions = tables.filter_map(|writes| keys::storage(&writes[0].key.0).map(keys::table_version));
+        for key in versions.chain([lease.mark.clone()]) {
+            txn.check_at_commit(key).await?;
+        }
+        txn.note_layers_of(&self.owner);
+        // A commit releases the locks of its locker, so this one has a scope without any.
+        let (session, scope) = (self.owner.state().settings.session, identifier() | 1 << 63);
+        let locker = (session != 0).then(|| shared.store().locker(LockerId { session, scope }));
+        txn.state().options = CommitOptions {
+            locker: locker.flatten(),
+            fails_if_locked: true,
+            ..CommitOptions::default()
+        };
+        let mut writes = [&chunk.values[..], &chunk.parts[..]].concat();
+        writes.sort_by(|a, b| a.key.cmp(&b.key));
+        let submission = Submission::of_chunk(&txn, writes, self.since, Some(layer.number))?;
+        match txn.submit(submission).await {
+            Ok(()) => Ok(now),
+            Err(error) if error.is_refusal() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Workspace {
+    /// Stores the keys of those tables in which it has only inserted, and omits them from the write
+    /// set. `layered`: the tables that need a layer otherwise.
+    pub(super) async fn store_inserts(&self, layered: &[u32]) -> SqlResult<Option<Undo>> {
+        let (mut undo, has_rolled_back) =
+            self.with_unpublished(|it| (it.undo.clone(), it.rolled_back.is_some()));
+        match &mut undo {
+            Some(undo) => undo.is_filled = undo.is_filled && self.is_intact(undo).await?,
+            None if has_rolled_back => {}
+            None => undo = self.list_undo_layer(layered).await?,
+        }
+        let Some(undo) = undo else { return Ok(None) };
+        if !undo.is_filled {
+            return self.roll_back(&undo).await.map(|()| None);
+        }
+        undo.layer
+            .tables
+            .iter()
+            .for_each(|storage| self.omit(entries_of(*storage)));
+        Ok(Some(undo))
+    }
+
+    /// A check of its keys would conflict with its own chunks, and the holder of an altered table
+    /// waits for all layers there.
+    fn may_fill(&self, storage: u32) -> bool {
+        let span = entries_of(storage);
+        let is_whole = self.with_unpublished(|it| around(span.clone(), &it.omitted) == [span.clone()]);
+        is_whole && !self.has_written_version(storage) && !self.checks_within(&span)
+    }
+
+    /// Whether the layer of an earlier attempt still stands for its writes.
+    async fn is_intact(&self, undo: &Undo) -> SqlResult<bool> {
+        for (storage, contents) in &undo.contents {
+            if !self.may_fill(*storage) || self.contents_of(entries_of(*storage)).await? != *contents {
+                return Ok(false);
+            }
+        }
+        let txn = self.state().snapshot.txn.clone();
+        let mark = txn.get(vec![undo.lease.mark.clone()], false).await?.pop();
+        Ok(undo.lease.check(mark.flatten().as_ref()).is_ok())
+    }
+
+    /// Lists and fills a layer, unless no table qualifies.
+    async fn list_undo_layer(&self, layered: &[u32]) -> SqlResult<Option<Undo>> {
+        let (limit, mut tables) = (self.commit_limit(), self.state().sizes.tables.to_vec());
+        let least = Size {
+            keys: limit.keys / LEAST_FRACTION,
+            bytes: limit.bytes / LEAST_FRACTION,
+        };
+        tables.retain(|(storage, size)| {
+            layered.binary_search(storage).is_ok() && !size.is_within(least) && self.may_fill(*storage)
+        });
+        let spare_keys = Size::MAX.keys.saturating_sub(self.state().sizes.direct().keys);
+        tables.truncate(MAX_LEASES.min(spare_keys / 8));
+        if tables.is_empty() || !Feature::UndoLayers.is_enabled(self) {
+            return Ok(None);
+        }
+        let since = self.first_snapshot();
+        let Some(before) = logged(self.snapshot_at(since).await, "read the first snapshot again") else {
+            return Ok(None);
+        };
+        let (mut contents, mut directory) = (BTreeMap::new(), Vec::new());
+        for (storage, _) in tables {
+            if let Some((found, blocks)) = self.new_keys(storage, &before).await? {
+                contents.insert(storage, found);
+                directory.extend(blocks);
+            }
+        }
+        if contents.is_empty() {
+            return Ok(None);
+        }
+        tracing::trace!(target: PATHS, path = "undo-layer");
+        let mut stager = Stager::new(self).await?;
+        for info in &directory {
+            stager.add_absent_block(info).await?;
+        }
+        let (mut layer, staged) = stager.finish(contents.keys().copied().collect()).await?;
+        let lease = Lease::take(&self.shared, true).await?;
+        layer.undo_lease = Some(lease.number);
+        staged.set_may_be_published(true);
+        list_undo(&self.shared, &layer).await?;
+        let mut undo = Undo {
+            layer,
+            lease,
+            directory: directory.into(),
+            contents,
+            is_filled: false,
+        };
+        self.with_unpublished(|it| it.undo = Some(undo.clone()));
+        undo.is_filled = self.fill(&undo, since).await?;
+        self.with_unpublished(|it| it.undo = Some(undo.clone()));
+        Ok(Some(undo))
+    }
+
+    async fn snapshot_at(&self, at: u64) -> SqlResult<Arc<Snapshot>> {
+        let present = self.state().snapshot.clone();
+        match present.timestamp == Some(at) {
+            true => Ok(present),
+            false => Snapshot::at(&self.shared, at).await,
+        }
+    }
+
+    /// The blocks of a table. `None`: it deletes a key there, or writes one that `before` has.
+    async fn new_keys(
+        &self,
+        storage: u32,
+        before: &Snapshot,
+    ) -> SqlResult<Option<(Contents, Vec<BlockInfo>)>> {
+        let (mut blocks, mut directory) = (Blocks::of(self, storage).await?, Vec::new());
+        let mut contents = Contents::default();
+        while let Some(Block { info, writes, .. }) = blocks.next().await? {
+            let is_put =
+                |version: &Version| version.value.is_some() && Some(version.since) >= before.timestamp;
+            if !writes.iter().all(|(_, version)| is_put(version)) {
+                return Ok(None);
+            }
+            let mut asked: Vec<Bytes> = writes.iter().map(|(key, _)| key.clone()).collect();
+            // One key tells most updates, whose old rows may be large.
+            let rest = asked.split_off(usize::from(directory.is_empty()));
+            for asked in [asked, rest] {
+                let found = logged(
+                    before.get(&self.shared, asked).await,
+                    "look for the keys of an insert",
+                );
+                if found.is_none_or(|found| found.iter().any(Option::is_some)) && !is_broken(Rule::UndoAbsent)
+                {
+                    return Ok(None);
+                }
+            }
+            for (key, version) in &writes {
+                contents.add(self.write_bytes(key, version.value.as_ref()), version);
+            }
+            directory.push(info);
+        }
+        Ok((!directory.is_empty()).then_some((contents, directory)))
+    }
+
+    /// Commits the blocks with their values. Returns `false` if one was refused.
+    async fn fill(&self, undo: &Undo, since: u64) -> SqlResult<bool> {
+        let (number, done) = (undo.layer.number, Arc::<AtomicU64>::default());
+        let total = undo.directory.iter().map(|info| info.keys).sum();
+        self.enter(CommitPhase::Staging, &done, total);
+        let filling = Arc::new(Filling {
+            owner: self.strong(),
+            undo: undo.clone(),
+            since,
+            is_asked: false.into(),
+            is_refused: false.into(),
+        });
+        let (mut staging, mut chunk) = (Staging::new(self, number, IN_FLIGHT), Chunk::default());
+        let (chunk_keys, mut position) = (self.shared.resources.thresholds.chunk_keys(), 0);
+        for storage in &undo.layer.tables {
+            let mut blocks = Blocks::of(self, *storage).await?;
+            while !filling.is_refused.load(Relaxed)
+                && let Some(block) = blocks.next().await?
+            {
+                let is_listed = undo.directory.get(position) == Some(&block.info);
+                assert!(is_listed, "a block of an undo layer differs from its directory");
+                let is_full =
+                    chunk.values.len() + block.info.keys > chunk_keys || chunk.bytes >= CHUNK_BYTES / 2;
+                if is_full && !chunk.values.is_empty() {
+                    filling.start(&mut staging, std::mem::take(&mut chunk)).await?;
+                }
+                let parts = block_parts(number, position, &block.info, &block.tombstones);
+                chunk
+                    .parts
+                    .extend(parts.map(|(key, part)| write(key, Some(part))));
+                let values = block.writes.into_iter();
+                chunk
+                    .values
+                    .extend(values.map(|(key, version)| write(key, version.value)));
+                chunk.bytes += block.bytes;
+                done.fetch_add(block.info.keys as u64, Relaxed);
+                position += 1;
+            }
+        }
+        if !filling.is_refused.load(Relaxed) {
+            filling.start(&mut staging, chunk).await?;
+        }
+        staging.finish().await?;
+        let is_filled = !filling.is_refused.load(Relaxed);
+        assert!(
+            !is_filled || position == undo.directory.len(),
+            "an undo layer is committed without all its blocks"
+        );
+        Ok(is_filled)
+    }
+
+    /// Folds its undo layer, and notes when the keys came free.
+    async fn roll_back(&self, undo: &Undo) -> SqlResult<()> {
+        tracing::trace!(target: PATHS, path = "undo-rollback");
+        self.enter(CommitPhase::Waiting, &Arc::default(), 0);
+        Fold::of(&self.shared, &undo.layer).ended.await?;
+        let txn = self.shared.store().begin(Begin::only_reading()).await?;
+        let after = Snapshot::read(txn.into(), Vec::new()).await?;
+        let (storage, mut folds) = (validation(&*after.txn)?, Vec::new());
+        if after.timestamp.is_none() || after.layers.contains(&undo.layer) {
+            return Err(Refusal::UnknownVersion.error());
+        }
+        for (position, info) in undo.directory.iter().enumerate() {
+            let parts = block_keys(undo.layer.number, position, info).collect();
+            let deletion = storage
+                .first_change(self.first_snapshot(), parts, Vec::new())
+                .await?;
+            folds.extend(deletion.map(|(_, at)| (info.clone(), at)));
+        }
+        let last_epoch = undo.contents.values().map(|contents| contents.last_epoch).max();
+        let last_epoch = last_epoch.unwrap_or_default();
+        self.with_unpublished(|it| {
+            (it.undo, it.rolled_back) = (None, Some(Arc::new(RolledBack { last_epoch, folds })));
+        });
+        Ok(())
+    }
+}
+
+impl Undo {
+    /// The storage and the size of each of its tables.
+    pub(super) fn sizes(&self) -> impl Iterator<Item = (u32, Size)> {
+        self.contents
+            .iter()
+            .map(|(storage, contents)| (*storage, contents.size))
+    }
+
+    /// The refusal of a commit whose snapshot `now` shows that the layer is abandoned. A redo
+    /// stages its keys again.
+    pub(super) fn abandoned(&self, now: u64) -> SqlError {
+        Refusal::Conflict(self.lease.mark.clone(), now).error()
+    }
+
+    /// What its commit writes, besides the list of layers and the mark of its lease.
+    pub(super) fn last_writes(&self) -> impl Iterator<Item = Write> {
+        let number = self.layer.number;
+        [
+            write(keys::garbage(number), Some(Bytes::new())),
+            write(keys::undo_commit(number), None),
+        ]
+        .into_iter()
+    }
+}

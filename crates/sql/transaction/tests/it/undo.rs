@@ -1,0 +1,307 @@
+//! Large inserts beneath undo layers, from cluster version 18 on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::poll;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::temp::TempSpace;
+use meridian_sql_transaction::{CommitSettings, Transactions, Workspace};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tokio::task::yield_now;
+
+use crate::layers::{lost_on, small, sum};
+use crate::passing::{even_rows, is_listed};
+use crate::store::{Fault, TestStore};
+use crate::{begin, cluster, number, process, row, values};
+
+const ROWS: u16 = 20;
+
+fn current_cluster() -> (TestStore, Arc<Transactions>) {
+    let (store, transactions) = cluster();
+    store.state().has_undo_layers = true;
+    (store, transactions)
+}
+
+fn stored_rows(store: &TestStore) -> usize {
+    let rows = store
+        .keys()
+        .into_iter()
+        .filter(|key| keys::storage(key) == Some(7));
+    rows.filter(|key| keys::index_of(key) == Some(1)).count()
+}
+
+/// Polls a commit until so many rows are in their places, and lets its chunks arrive.
+async fn fill_until(store: &TestStore, commit: &mut (impl Future + Unpin), rows: u16) {
+    while stored_rows(store) < usize::from(rows) {
+        assert!(poll!(&mut *commit).is_pending());
+        yield_now().await;
+    }
+    tokio::time::sleep(Duration::from_millis(1)).await;
+}
+
+/// What a session does if a commit is refused on a key that no statement has used.
+async fn redo(txn: &Workspace) -> meridian_sql_types::SqlResult<()> {
+    assert!(txn.rebase(None).await.unwrap());
+    txn.begin_commit(CommitSettings::default());
+    txn.commit().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_insert_writes_its_values_once_and_is_hidden_until_its_commit() {
+    for (has_undo_layers, copies) in [(true, 1), (false, 2)] {
+        let (store, transactions) = cluster();
+        store.state().has_shared_layers = true;
+        store.state().has_undo_layers = has_undo_layers;
+        small(&transactions, 5).await.commit().await.unwrap();
+        let (txn, rng) = (begin(&transactions).await, &mut SmallRng::seed_from_u64(0));
+        for id in 0..ROWS {
+            let value: Vec<u8> = (0..10_000).map(|_| rng.random()).collect();
+            txn.put(row(7, 2 * id), value.into()).await.unwrap();
+        }
+        let mut commit = txn.commit();
+        if has_undo_layers {
+            fill_until(&store, &mut commit, ROWS + 1).await;
+            transactions.fold_layers().await.unwrap();
+            assert_eq!(sum(&transactions).await, 100);
+        }
+        commit.await.unwrap();
+        assert_eq!(store.written_bytes() / 200_000, copies);
+        assert_eq!((stored_rows(&store), is_listed(&store).await), (21, false));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_exists_is_never_hidden_or_rolled_back() {
+    for id in [0, 2, 38] {
+        let (store, transactions) = current_cluster();
+        small(&transactions, id).await.commit().await.unwrap();
+        let txn = even_rows(&store, ROWS).await;
+        let mut commit = txn.commit();
+        while poll!(&mut commit).is_pending() {
+            assert!([100, 20].contains(&sum(&transactions).await));
+        }
+        assert_eq!(sum(&transactions).await, 20);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_conflicts_with_the_commit_of_the_keys_that_were_hidden_from_it() {
+    for (id, is_conflict) in [(4, true), (38, true), (5, false)] {
+        for takes_new_snapshot in [false, true] {
+            let (store, transactions) = current_cluster();
+            let txn = even_rows(&store, ROWS).await;
+            let mut commit = txn.commit();
+            fill_until(&store, &mut commit, 1).await;
+            let writer = begin(&transactions).await;
+            fill_until(&store, &mut commit, ROWS).await;
+            writer.refresh(0).await.unwrap();
+            writer.put(row(7, id), number(100)).await.unwrap();
+            let reader = small(&transactions, 99).await;
+            reader
+                .check_ranges(vec![(row(7, id), row(7, id + 1))])
+                .await
+                .unwrap();
+            commit.await.unwrap();
+            for other in [reader, writer] {
+                if takes_new_snapshot {
+                    other.refresh(0).await.unwrap();
+                }
+                match is_conflict {
+                    true => assert_eq!(lost_on(other.commit().await), Some(row(7, id))),
+                    false => other.commit().await.unwrap(),
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writers_of_other_rows_commit_beside_it() {
+    let (store, transactions) = current_cluster();
+    let (older, txn) = (small(&transactions, 3).await, even_rows(&store, ROWS).await);
+    let mut commit = txn.commit();
+    fill_until(&store, &mut commit, ROWS / 2).await;
+    older.commit().await.unwrap();
+    for id in [5, 37] {
+        small(&transactions, id).await.commit().await.unwrap();
+    }
+    commit.await.unwrap();
+    assert_eq!(sum(&transactions).await, 320);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_committer_of_a_key_wins() {
+    for (id, filled) in [(2, ROWS), (2, 2), (38, 2)] {
+        let (store, transactions) = current_cluster();
+        let txn = even_rows(&store, ROWS).await;
+        let mut commit = txn.commit();
+        fill_until(&store, &mut commit, filled).await;
+        small(&transactions, id).await.commit().await.unwrap();
+        let mut lost = lost_on(commit.await);
+        if filled == ROWS {
+            lost = lost_on(redo(&txn).await);
+        }
+        assert_eq!(lost, Some(row(7, id)));
+        txn.rollback().await;
+        assert_eq!((sum(&transactions).await, stored_rows(&store)), (100, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_that_loses_anyway_rolls_nothing_back() {
+    let (store, transactions) = current_cluster();
+    let (older, txn) = (small(&transactions, 2).await, even_rows(&store, ROWS).await);
+    let mut commit = txn.commit();
+    fill_until(&store, &mut commit, ROWS).await;
+    assert_eq!(lost_on(older.commit().await), Some(row(7, 2)));
+    commit.await.unwrap();
+    assert_eq!(sum(&transactions).await, 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_commits_although_a_reader_or_a_schema_change_has_rolled_it_back() {
+    for filled in [2, ROWS] {
+        for is_schema_change in [false, true] {
+            let (store, transactions) = current_cluster();
+            let txn = even_rows(&store, ROWS).await;
+            let mut commit = txn.commit();
+            fill_until(&store, &mut commit, filled).await;
+            let other = small(&transactions, 99).await;
+            match is_schema_change {
+                true => other.put(keys::table_version(7), "".into()).await.unwrap(),
+                false => other.check_ranges(vec![(row(7, 0), row(7, 3))]).await.unwrap(),
+            }
+            other.commit().await.unwrap();
+            assert_eq!(sum(&transactions).await, 100);
+            if filled == ROWS {
+                assert!(keys::garbage_storage(&lost_on(commit.await).unwrap()).is_some());
+                redo(&txn).await.unwrap();
+            } else {
+                commit.await.unwrap();
+            }
+            transactions.fold_layers().await.unwrap();
+            assert_eq!((sum(&transactions).await, is_listed(&store).await), (120, false));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redo_keeps_the_rows_unless_they_have_changed() {
+    for is_changed in [false, true] {
+        let (store, transactions) = current_cluster();
+        let txn = even_rows(&store, ROWS).await;
+        txn.begin_commit(CommitSettings::default());
+        txn.get(vec![row(9, 0)], true).await.unwrap();
+        let other = begin(&transactions).await;
+        other.put(row(9, 0), number(1)).await.unwrap();
+        other.commit().await.unwrap();
+        assert_eq!(lost_on(txn.commit().await), Some(row(9, 0)));
+        assert!(txn.rebase(None).await.unwrap());
+        txn.begin_commit(CommitSettings::default());
+        if is_changed {
+            txn.put(row(7, 1), number(100)).await.unwrap();
+        }
+        let before = store.state().commits;
+        txn.commit().await.unwrap();
+        assert_eq!(store.state().commits == before + 1, !is_changed);
+        assert_eq!(sum(&transactions).await, if is_changed { 120 } else { 20 });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fault_in_any_of_its_commits_leaves_all_rows_or_none() {
+    let mut outcomes = [0, 0];
+    for fault in [Fault::Aborted, Fault::AnswerLost, Fault::Died] {
+        for position in 0..20 {
+            let (store, transactions) = current_cluster();
+            let txn = even_rows(&store, ROWS).await;
+            store
+                .state()
+                .faults
+                .extend((0..position).map(|_| None).chain([Some(fault)]));
+            let committed = tokio::time::timeout(Duration::from_secs(1), txn.commit()).await;
+            store.state().faults.clear();
+            // The collector ends the leases of a dead process.
+            for mark in store
+                .keys()
+                .into_iter()
+                .filter(|key| keys::garbage_storage(key).is_some())
+            {
+                let collector = begin(&transactions).await;
+                collector.delete(mark).await.unwrap();
+                collector.commit().await.unwrap();
+            }
+            transactions.fold_layers().await.unwrap();
+            let rows = values(&*begin(&transactions).await, 7).await.len();
+            assert_eq!((stored_rows(&store), is_listed(&store).await), (rows, false));
+            assert_eq!(
+                rows,
+                if committed.is_ok() { 20 } else { 0 },
+                "{fault:?} at {position}"
+            );
+            outcomes[usize::from(rows > 0)] += 1;
+        }
+    }
+    assert!(outcomes[0] > 10 && outcomes[1] > 40, "{outcomes:?}");
+}
+
+/// Each transaction inserts its own number into some free rows.
+#[tokio::test(start_paused = true)]
+async fn no_row_is_inserted_twice_and_no_snapshot_has_a_part_of_an_insert() {
+    const SIZES: [usize; 2] = [1, 10];
+    let is_whole = |found: &[i64]| {
+        (found.iter()).all(|it| found.iter().filter(|other| *other == it).count() == SIZES[*it as usize % 2])
+    };
+    let mut large = 0;
+    for seed in 0..24 {
+        let (store, transactions) = current_cluster();
+        let client = async |client: i64| {
+            let transactions = process(&store, &TempSpace::in_memory(u64::MAX));
+            let (rng, mut committed) = (
+                &mut SmallRng::seed_from_u64(seed * 10 + client as u64),
+                Vec::new(),
+            );
+            for round in 0..6 {
+                let own = 2 * (10 * round + client) + rng.random_range(0..2);
+                let (txn, mut missing) = (begin(&transactions).await, SIZES[own as usize % 2]);
+                assert!(is_whole(&values(&*txn, 7).await), "seed {seed}");
+                let mut id = rng.random_range(0..150);
+                while missing > 0 {
+                    id += rng.random_range(1..4);
+                    if txn.get(vec![row(7, id)], false).await.unwrap()[0].is_none() {
+                        txn.put(row(7, id), number(own)).await.unwrap();
+                        missing -= 1;
+                    }
+                    if rng.random_ratio(1, 8) {
+                        txn.refresh(0).await.unwrap();
+                    }
+                }
+                for _ in 0..rng.random_range(0..60) {
+                    yield_now().await;
+                }
+                match txn.commit().await.is_ok() || redo(&txn).await.is_ok() {
+                    true => committed.push(own),
+                    false => txn.rollback().await,
+                }
+            }
+            committed
+        };
+        let mut committed = futures::future::join_all((0..4).map(client)).await.concat();
+        transactions.fold_layers().await.unwrap();
+        let mut found = values(&*begin(&transactions).await, 7).await;
+        assert!(
+            is_whole(&found) && stored_rows(&store) == found.len(),
+            "seed {seed}"
+        );
+        for numbers in [&mut committed, &mut found] {
+            numbers.sort_unstable();
+            numbers.dedup();
+        }
+        assert_eq!(found, committed, "seed {seed}");
+        large += found.iter().filter(|own| *own % 2 == 1).count();
+    }
+    assert!(large > 100, "{large}");
+}

@@ -8,7 +8,7 @@
 //! | it is too large | has staged a [layer](crate::layer), and locks the fences of its tables |
 //! | a layer has one of its keys | [folds](passing) the blocks with them |
 //! | it has inserted beneath an [undo] layer | locks the fences of those tables |
-//! | an undo layer that it has read is gone | has storage validate its keys |
+//! | an undo layer [may have hidden](uncommitted) one of its keys | has storage validate its keys |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
 //! | it is read-only, and sends notifications | |
 //! | it has a bulk load, [unpublished] keys or staged row events | sees that its [lease](crate::lease) still holds |
@@ -24,6 +24,7 @@ mod progress;
 mod publications;
 mod references;
 mod sharing;
+mod uncommitted;
 mod undo;
 mod unpublished;
 mod validate;
@@ -117,6 +118,8 @@ struct Commit {
     passed_layers: Vec<u32>,
     /// Others have written the tables of its layer.
     has_met_writers: bool,
+    /// It was refused on a key that an undo layer may have hidden.
+    has_met_hidden: bool,
     waits: Waits,
     refusals: Refusals,
     /// The backoff before the next attempt.
@@ -276,6 +279,7 @@ impl Commit {
             overlaps: Overlaps::new(),
             passed_layers: Vec::new(),
             has_met_writers: false,
+            has_met_hidden: false,
             waits: Waits::default(),
             refusals: Refusals::default(),
             pause_ms: None,
@@ -378,7 +382,7 @@ impl Commit {
                 || self.workspace.begin.at.is_some()
                 || self.workspace.begin.read_only
                 || self.snapshot.is_suspended()
-                || self.has_missed_undo(&state)
+                || self.ended_undo_layers(&state).next().is_some()
                 || self.is_old())
     }
 
@@ -423,6 +427,11 @@ impl Commit {
             (self.needs_storage, self.has_met_writers) = (true, true);
             return true;
         }
+        if let Some(at) = written_at.filter(|_| self.may_be_hidden(key)) {
+            self.waits.newest = self.waits.newest.max(at);
+            (self.needs_storage, self.has_met_hidden, self.waits.needs_fences) = (true, true, true);
+            return true;
+        }
         if written_at.is_some()
             && is_row_key(key)
             && storage.is_some_and(|at| self.may_conflict_with_fold(at))
@@ -437,7 +446,10 @@ impl Commit {
     /// Takes a snapshot in which no layer has one of its keys, and validates up to there.
     async fn advance_snapshot(&mut self) -> SqlResult<()> {
         loop {
-            let is_unfenced = self.needs_storage && self.announcement != Announcement::Absent;
+            // With its staged keys validated, the rest is short.
+            let holds_up_chunks = self.has_met_hidden && self.announcement == Announcement::Validated;
+            let is_unfenced =
+                self.needs_storage && self.announcement != Announcement::Absent && !holds_up_chunks;
             match is_unfenced {
                 true => self.waits.admit_writers().await,
                 false => self.lock_fences().await?,
@@ -445,8 +457,8 @@ impl Commit {
             self.snapshot = self.next_snapshot().await?;
             self.has_advanced = true;
             self.note_revocation();
-            let has_missed_undo = self.has_missed_undo(&self.workspace.state());
-            self.needs_storage |= has_missed_undo;
+            let has_ended_undo = self.ended_undo_layers(&self.workspace.state()).next().is_some();
+            self.needs_storage |= has_ended_undo;
             if is_unfenced && self.announcement == Announcement::Absent {
                 // The next announcement needs its turn.
                 continue;

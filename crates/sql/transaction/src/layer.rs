@@ -39,7 +39,7 @@ use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
 pub(crate) use self::fold::{Fold, Folds, fold_all, fold_blocks, note_commit};
-pub(crate) use self::list::{List, announce, list_undo, revoke};
+pub(crate) use self::list::{List, announce, is_leased, list_undo, revoke};
 pub(crate) use self::stage::Stager;
 use crate::block::{BlockInfo, damaged};
 

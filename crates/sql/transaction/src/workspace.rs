@@ -131,12 +131,19 @@ impl State {
         }
     }
 
-    fn note_layers(&mut self) {
-        for layer in &self.snapshot.layers {
+    /// Notes layers of the snapshot `at`.
+    pub(crate) fn note_layers<'a>(&mut self, layers: impl IntoIterator<Item = &'a Layer>, at: Option<u64>) {
+        for layer in layers {
             if self.seen.iter().all(|(known, _)| known != layer) {
-                self.seen
-                    .push((layer.clone(), self.snapshot.timestamp.unwrap_or(LAST)));
+                self.seen.push((layer.clone(), at.unwrap_or(LAST)));
             }
+        }
+    }
+
+    fn note_snapshot(&mut self) {
+        if !self.snapshot.layers.is_empty() {
+            let snapshot = self.snapshot.clone();
+            self.note_layers(&snapshot.layers, snapshot.timestamp);
         }
     }
 
@@ -204,7 +211,7 @@ impl Workspace {
             settings: CommitSettings::default(),
             progress: None,
         };
-        state.note_layers();
+        state.note_snapshot();
         Ok(Arc::new_cyclic(|this| Self {
             this: this.clone(),
             shared: shared.clone(),
@@ -292,7 +299,7 @@ impl Workspace {
             return Err(Refusal::UnknownVersion.error());
         }
         state.snapshot = snapshot;
-        state.note_layers();
+        state.note_snapshot();
         let has_read = state.has_other_reads || !state.reads.is_empty();
         if !has_read && state.checks.is_empty() && state.sizes.all.keys == 0 {
             state.first_snapshot = state.snapshot.timestamp.unwrap_or_default();
@@ -321,7 +328,7 @@ impl Workspace {
         state.origin.get_or_insert_with(|| old.txn.clone());
         state.committer = state.token_id.map(|_| state.snapshot.txn.clone());
         state.has_other_reads = true;
-        state.note_layers();
+        state.note_snapshot();
         Ok(true)
     }
 

@@ -8,9 +8,6 @@
 //!
 //! A commit first folds the blocks with its keys. A key from snapshot A then has its conflict. A
 //! key from snapshot B is checked from the fold, because no other commit could write it until then.
-//!
-//! An undo layer is the reverse: its commit changes keys that owners and storage saw written
-//! earlier. So a key that it has hidden is refused here (R29b).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,12 +20,12 @@ use meridian_sql_types::SqlResult;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
 
-use super::{Commit, validation};
+use super::Commit;
 use crate::checks::Checked;
-use crate::layer::{Layer, block_keys, fold_blocks};
+use crate::layer::{Layer, block_keys, fold_blocks, is_leased};
 use crate::run::Run;
 use crate::snapshot::Snapshot;
-use crate::workspace::{State, is_row_key};
+use crate::workspace::is_row_key;
 use crate::{Span, successor};
 
 /// What must be folded before a commit is sent.
@@ -43,9 +40,9 @@ pub(super) struct ReadLayer {
     pub(super) layer: Layer,
     /// A snapshot that has the layer.
     pub(super) at: u64,
-    /// The blocks that remained in that snapshot; of a committed undo layer, all.
+    /// The blocks that remained in that snapshot.
     pub(super) run: Arc<Run>,
-    /// The timestamp of its commit, if it is an undo layer.
+    /// Only an undo layer has one: the timestamp of its commit, just after that snapshot.
     pub(super) committed_at: Option<u64>,
     fold_times: Mutex<BTreeMap<usize, u64>>,
 }
@@ -125,10 +122,14 @@ impl Commit {
         Ok(None)
     }
 
-    /// A fold must not write into a dropped table or index. Older releases rely on the fold being
-    /// the only writer of its tables.
+    /// A fold must not write into a dropped table or index. The deletions of an undo layer harm
+    /// only an index that takes the id of a dropped one. Older releases rely on the fold being the
+    /// only writer of its tables.
     fn may_pass(&self, layer: &Layer) -> bool {
-        let is_altered = |storage: &u32| self.workspace.has_written_version(*storage);
+        let is_altered = |storage: &u32| match layer.undo_lease {
+            Some(_) => self.workspace.state().sizes.drops_index_of(*storage),
+            None => self.workspace.has_written_version(*storage),
+        };
         Feature::LargeData.is_enabled(&*self.snapshot.txn)
             && (!self.shares_table_with(layer) || self.may_share_tables())
             && !layer.tables.iter().any(is_altered)
@@ -146,7 +147,11 @@ impl Commit {
     async fn blocks_with_its_keys(&self, layer: &Layer) -> SqlResult<Vec<usize>> {
         let run = self.snapshot.run_of(&self.workspace.shared, layer).await?;
         let mut spans = self.writes_in(layer);
-        spans.extend(self.checks.iter().map(|(checked, _)| span_of(checked)));
+        // A check passes the rows of an open transaction.
+        match layer.undo_lease {
+            Some(lease) if self.checks.is_empty() || is_leased(&*self.snapshot.txn, lease).await? => {}
+            _ => spans.extend(self.checks.iter().map(|(checked, _)| span_of(checked))),
+        }
         // The run caches only its last block.
         spans.sort_unstable();
         let mut blocks = BTreeSet::new();
@@ -171,10 +176,6 @@ impl Commit {
             return self.wait_for_fold(layer).await;
         };
         self.waits.unlock_fences().await;
-        if layer.undo_lease.is_some() {
-            // A commit that loses anyway should not roll the other transaction back.
-            self.look_for_conflicts().await?;
-        }
         let shared = &self.workspace.shared;
         let run = self.snapshot.run_of(shared, layer).await?;
         fold_blocks(shared, layer, &run.directory, blocks).await
@@ -186,45 +187,27 @@ impl Commit {
         !self.horizon.is_validated() && state.seen.iter().any(|(layer, _)| layer.covers(storage))
     }
 
-    /// Whether an undo layer that it has read may have been committed since.
-    pub(super) fn has_missed_undo(&self, state: &State) -> bool {
-        state.seen.iter().any(|(layer, _)| {
-            layer.undo_lease.is_some()
-                && !self.horizon.is_validated()
-                && self.footprint.meets(layer)
-                && !self.snapshot.layers.contains(layer)
-        })
-    }
-
-    /// The timestamp at which an undo layer was committed, if that is after `since`.
-    async fn committed_at(&self, layer: &Layer, since: u64) -> SqlResult<Option<u64>> {
-        if layer.undo_lease.is_none()
-            || self.snapshot.layers.contains(layer)
-            || is_broken(Rule::UndoCommitted)
-        {
-            return Ok(None);
-        }
-        let (storage, key) = (validation(&*self.snapshot.txn)?, keys::undo_commit(layer.number));
-        Ok(storage
-            .first_change(since, vec![key], Vec::new())
-            .await?
-            .map(|(_, at)| at))
-    }
-
-    /// The layers whose folds its validation must disregard, the oldest first.
+    /// The layers whose folds its validation must disregard, and the undo layers whose commits it
+    /// must find. The oldest first.
     pub(super) async fn read_layers(&self) -> SqlResult<Vec<Arc<ReadLayer>>> {
         let (shared, mut read) = (&self.workspace.shared, Vec::new());
         let seen = self.workspace.state().seen.clone();
+        let ended = Vec::from_iter(self.ended_undo_layers(&self.workspace.state()).cloned());
         for (layer, from) in seen {
-            if self.horizon.is_validated()
-                || !self.footprint.meets(&layer)
-                || self.partitioned.has_undo(&layer)
-            {
-                continue;
-            }
-            let at = from.max(self.earliest_snapshot());
-            let committed_at = self.committed_at(&layer, at).await?;
-            let snapshot = Snapshot::at(shared, committed_at.map_or(at, |commit| commit - 1)).await?;
+            let is_read =
+                layer.undo_lease.is_none() && !self.horizon.is_validated() && self.footprint.meets(&layer);
+            let (at, committed_at) = match ended.contains(&layer) {
+                false if !is_read => continue,
+                false => (from.max(self.earliest_snapshot()), None),
+                true => match self
+                    .committed_at(&layer, from.max(self.earliest_snapshot()))
+                    .await?
+                {
+                    Some(commit) => (commit - 1, Some(commit)),
+                    None => continue,
+                },
+            };
+            let snapshot = Snapshot::at(shared, at).await?;
             if snapshot.layers.contains(&layer) {
                 let run = snapshot.run_of(shared, &layer).await?;
                 read.push(Arc::new(ReadLayer {

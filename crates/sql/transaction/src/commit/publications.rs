@@ -25,17 +25,18 @@ impl PartitionedWrites {
 }
 
 impl Commit {
-    /// Adds the touched fences to the writes of an attempt, unless its own layer writes them.
+    /// Adds the touched fences to the writes of an attempt, unless its own layers write them.
     pub(super) async fn touch_fences(&self, writes: &mut Vec<Write>) -> SqlResult<()> {
-        let own = self.partitioned.staged.as_ref().map(|staged| &staged.layer);
+        let own = self.partitioned.fenced();
         let mut touched = Vec::new();
         for storage in &self.touched {
-            if own.is_none_or(|layer| !layer.covers(*storage)) {
+            if own.as_ref().is_none_or(|layer| !layer.covers(*storage)) {
                 touched.push(keys::fence(*storage));
             }
         }
         // A commit with many tables checks this key instead of their fences.
-        touched.extend(own.is_none().then(keys::layers));
+        let list = keys::layers();
+        touched.extend(writes.iter().all(|write| write.key.0 != list).then_some(list));
         for chunk in touched.chunks(FENCES_PER_READ) {
             let values = self.snapshot.txn.get(chunk.to_vec(), false).await?;
             for (key, value) in chunk.iter().zip(values) {

@@ -16,25 +16,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::error::Refusal;
-use meridian_sql_types::random::identifier;
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::Write;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{LockerId, Write};
 
-use super::unpublished::{Contents, LEAST_FRACTION, MAX_LEASES};
-use super::{CommitPhase, Submission, around, validation};
+use super::unpublished::{Contents, MAX_LEASES};
+use super::waits::new_scope;
+use super::{CommitPhase, Submission, around};
 use crate::block::{BlockInfo, BlockWriter, Version};
-use crate::layer::{Fold, Layer, Stager, block_keys, block_parts, busy_key, list_undo};
+use crate::layer::{Fold, Layer, Stager, block_parts, busy_key, is_leased, list_undo};
 use crate::lease::Lease;
 use crate::overlay::Writes;
 use crate::pipeline::{repeat, write};
 use crate::snapshot::Snapshot;
 use crate::throttle::Staging;
-use crate::workspace::Size;
+use crate::workspace::{Growth, Size};
 use crate::{CHUNK_BYTES, Span, Workspace, logged};
 
 const IN_FLIGHT: usize = 3;
@@ -46,29 +46,9 @@ pub(super) struct Undo {
     pub(super) layer: Layer,
     pub(super) lease: Arc<Lease>,
     directory: Arc<[BlockInfo]>,
-    /// Those of its tables, by their storage.
+    /// What the write buffer had in each of its tables, by their storage.
     contents: BTreeMap<u32, Contents>,
     is_filled: bool,
-}
-
-/// What remains of an undo layer after its rollback.
-pub(super) struct RolledBack {
-    /// Later writes of the transaction were not in it.
-    last_epoch: u64,
-    /// The blocks that were filled, each with the timestamp of its fold. Ascending.
-    folds: Vec<(BlockInfo, u64)>,
-}
-
-impl RolledBack {
-    /// A write is checked only from this timestamp: its chunk has checked it until it was hidden,
-    /// and nobody else could write it before the fold. 0: it was in no chunk.
-    pub(super) fn folded_at(&self, key: &Bytes, version: &Version) -> u64 {
-        let next = self
-            .folds
-            .get(self.folds.partition_point(|(info, _)| info.last < *key));
-        let fold = next.filter(|(info, _)| info.first <= *key && version.epoch <= self.last_epoch);
-        fold.map_or(0, |(_, at)| *at)
-    }
 }
 
 /// The keys of the rows, index entries and large values of a table.
@@ -178,18 +158,21 @@ impl Filling {
             // An attempt with an unknown outcome has committed it.
             return Ok(now);
         }
-        // No chunk may follow the abandonment, or land in a table that another session has locked.
-        let tables = chunk
+        // No chunk may follow the abandonment, a change of its table, or a lock of that.
+        for writes in chunk
             .values
-            .chunk_by(|a, b| keys::storage(&a.key.0) == keys::storage(&b.key.0));
-        let versions = tables.filter_map(|writes| keys::storage(&writes[0].key.0).map(keys::table_version));
-        for key in versions.chain([lease.mark.clone()]) {
+            .chunk_by(|a, b| keys::storage(&a.key.0) == keys::storage(&b.key.0))
+        {
+            let storage = keys::storage(&writes[0].key.0).unwrap_or_default();
+            txn.check_key_since(keys::table_version(storage), self.since);
+        }
+        for key in [lease.mark.clone(), keys::fence(lease.number)] {
             txn.check_at_commit(key).await?;
         }
         txn.note_layers_of(&self.owner);
-        // A commit releases the locks of its locker, so this one has a scope without any.
-        let (session, scope) = (self.owner.state().settings.session, identifier() | 1 << 63);
-        let locker = (session != 0).then(|| shared.store().locker(LockerId { session, scope }));
+        // A commit releases the locks of its locker, so it must not name that of the transaction.
+        let session = self.owner.state().settings.session;
+        let locker = (session != 0).then(|| shared.store().locker(new_scope(session)));
         txn.state().options = CommitOptions {
             locker: locker.flatten(),
             fails_if_locked: true,
@@ -210,8 +193,7 @@ impl Workspace {
     /// Stores the keys of those tables in which it has only inserted, and omits them from the write
     /// set. `layered`: the tables that need a layer otherwise.
     pub(super) async fn store_inserts(&self, layered: &[u32]) -> SqlResult<Option<Undo>> {
-        let (mut undo, has_rolled_back) =
-            self.with_unpublished(|it| (it.undo.clone(), it.rolled_back.is_some()));
+        let (mut undo, has_rolled_back) = self.with_unpublished(|it| (it.undo.clone(), it.has_rolled_back));
         match &mut undo {
             Some(undo) => undo.is_filled = undo.is_filled && self.is_intact(undo).await?,
             None if has_rolled_back => {}
@@ -228,8 +210,7 @@ impl Workspace {
         Ok(Some(undo))
     }
 
-    /// A check of its keys would conflict with its own chunks, and the holder of an altered table
-    /// waits for all layers there.
+    /// Its own chunks would conflict with a check of the table, and could fill a dropped index.
     fn may_fill(&self, storage: u32) -> bool {
         let span = entries_of(storage);
         let is_whole = self.with_unpublished(|it| around(span.clone(), &it.omitted) == [span.clone()]);
@@ -244,32 +225,32 @@ impl Workspace {
             }
         }
         let txn = self.state().snapshot.txn.clone();
-        let mark = txn.get(vec![undo.lease.mark.clone()], false).await?.pop();
-        Ok(undo.lease.check(mark.flatten().as_ref()).is_ok())
+        is_leased(&*txn, undo.lease.number).await
     }
 
     /// Lists and fills a layer, unless no table qualifies.
     async fn list_undo_layer(&self, layered: &[u32]) -> SqlResult<Option<Undo>> {
-        let (limit, mut tables) = (self.commit_limit(), self.state().sizes.tables.to_vec());
-        let least = Size {
-            keys: limit.keys / LEAST_FRACTION,
-            bytes: limit.bytes / LEAST_FRACTION,
-        };
+        let (least, mut tables) = (self.least_in_place(), self.state().sizes.tables.to_vec());
         tables.retain(|(storage, size)| {
             layered.binary_search(storage).is_ok() && !size.is_within(least) && self.may_fill(*storage)
         });
         let spare_keys = Size::MAX.keys.saturating_sub(self.state().sizes.direct().keys);
         tables.truncate(MAX_LEASES.min(spare_keys / 8));
-        if tables.is_empty() || !Feature::UndoLayers.is_enabled(self) {
+        // What a DELETE stores may need the reserve of a full disk, which chunks cannot use.
+        let is_data = self.state().sizes.growth() == Growth::Data;
+        let catalog = self.state().settings.catalog.clone();
+        let Some(catalog) =
+            catalog.filter(|_| is_data && !tables.is_empty() && Feature::UndoLayers.is_enabled(self))
+        else {
             return Ok(None);
-        }
+        };
         let since = self.first_snapshot();
         let Some(before) = logged(self.snapshot_at(since).await, "read the first snapshot again") else {
             return Ok(None);
         };
         let (mut contents, mut directory) = (BTreeMap::new(), Vec::new());
         for (storage, _) in tables {
-            if let Some((found, blocks)) = self.new_keys(storage, &before).await? {
+            if let Some((found, blocks)) = self.new_keys(storage, &before, &catalog).await? {
                 contents.insert(storage, found);
                 directory.extend(blocks);
             }
@@ -286,7 +267,10 @@ impl Workspace {
         let lease = Lease::take(&self.shared, true).await?;
         layer.undo_lease = Some(lease.number);
         staged.set_may_be_published(true);
-        list_undo(&self.shared, &layer).await?;
+        let bytes = contents.values().map(|contents| contents.size.bytes).sum();
+        if !list_undo(&self.shared, &layer, bytes).await? {
+            return Ok(None);
+        }
         let mut undo = Undo {
             layer,
             lease,
@@ -313,6 +297,7 @@ impl Workspace {
         &self,
         storage: u32,
         before: &Snapshot,
+        catalog: &Catalog,
     ) -> SqlResult<Option<(Contents, Vec<BlockInfo>)>> {
         let (mut blocks, mut directory) = (Blocks::of(self, storage).await?, Vec::new());
         let mut contents = Contents::default();
@@ -323,9 +308,13 @@ impl Workspace {
                 return Ok(None);
             }
             let mut asked: Vec<Bytes> = writes.iter().map(|(key, _)| key.clone()).collect();
-            // One key tells most updates, whose old rows may be large.
+            // The rows come first. If they are new, so are the entries that end with their keys.
+            let is_derived =
+                keys::index_of(&info.first).is_some_and(|id| catalog.is_derived_index(storage, id));
+            asked.retain(|_| directory.is_empty() || !is_derived);
+            // The first key gives most updates away, and spares reading their old rows.
             let rest = asked.split_off(usize::from(directory.is_empty()));
-            for asked in [asked, rest] {
+            for asked in [asked, rest].into_iter().filter(|keys| !keys.is_empty()) {
                 let found = logged(
                     before.get(&self.shared, asked).await,
                     "look for the keys of an insert",
@@ -394,29 +383,12 @@ impl Workspace {
         Ok(is_filled)
     }
 
-    /// Folds its undo layer, and notes when the keys came free.
+    /// Folds its undo layer. The validation passes the tombstones that this leaves.
     async fn roll_back(&self, undo: &Undo) -> SqlResult<()> {
         tracing::trace!(target: PATHS, path = "undo-rollback");
         self.enter(CommitPhase::Waiting, &Arc::default(), 0);
-        Fold::of(&self.shared, &undo.layer).ended.await?;
-        let txn = self.shared.store().begin(Begin::only_reading()).await?;
-        let after = Snapshot::read(txn.into(), Vec::new()).await?;
-        let (storage, mut folds) = (validation(&*after.txn)?, Vec::new());
-        if after.timestamp.is_none() || after.layers.contains(&undo.layer) {
-            return Err(Refusal::UnknownVersion.error());
-        }
-        for (position, info) in undo.directory.iter().enumerate() {
-            let parts = block_keys(undo.layer.number, position, info).collect();
-            let deletion = storage
-                .first_change(self.first_snapshot(), parts, Vec::new())
-                .await?;
-            folds.extend(deletion.map(|(_, at)| (info.clone(), at)));
-        }
-        let last_epoch = undo.contents.values().map(|contents| contents.last_epoch).max();
-        let last_epoch = last_epoch.unwrap_or_default();
-        self.with_unpublished(|it| {
-            (it.undo, it.rolled_back) = (None, Some(Arc::new(RolledBack { last_epoch, folds })));
-        });
+        Fold::awaited(&self.shared, &undo.layer).ended.await?;
+        self.with_unpublished(|it| (it.undo, it.has_rolled_back) = (None, true));
         Ok(())
     }
 }
@@ -429,10 +401,10 @@ impl Undo {
             .map(|(storage, contents)| (*storage, contents.size))
     }
 
-    /// The refusal of a commit whose snapshot `now` shows that the layer is abandoned. A redo
-    /// stages its keys again.
+    /// The refusal of a commit whose snapshot `now` shows that the layer is abandoned. A session
+    /// may lock the key of a conflict, so it is one that nobody writes any more.
     pub(super) fn abandoned(&self, now: u64) -> SqlError {
-        Refusal::Conflict(self.lease.mark.clone(), now).error()
+        Refusal::Conflict(keys::undo_commit(self.layer.number), now).error()
     }
 
     /// What its commit writes, besides the list of layers and the mark of its lease.

@@ -17,7 +17,7 @@ use meridian_types::Write;
 use meridian_types::mutation::PATHS;
 
 use super::partition::PartitionedWrites;
-use super::undo::{RolledBack, Undo};
+use super::undo::Undo;
 use super::{CommitPhase, validation};
 use crate::block::Version;
 use crate::lease::Lease;
@@ -28,7 +28,7 @@ use crate::workspace::{Size, is_row_key};
 use crate::{CHUNK_BYTES, Span, Workspace, successor};
 
 /// A lease costs a commit, so its keys must exceed this fraction of what a commit takes.
-pub(super) const LEAST_FRACTION: usize = 16;
+const LEAST_FRACTION: usize = 16;
 /// Each lease adds a write to the commit, and may split two of its checks.
 pub(super) const MAX_LEASES: usize = 500;
 const IN_FLIGHT: usize = 3;
@@ -90,8 +90,8 @@ pub(crate) struct Unpublished {
     /// The storage ids that others had not published in a snapshot, with its timestamp.
     pub(crate) hidden: BTreeMap<u32, Option<u64>>,
     pub(super) undo: Option<Undo>,
-    /// It has no second undo layer.
-    pub(super) rolled_back: Option<Arc<RolledBack>>,
+    /// Its undo layer was rolled back. Another one would probably fare no better.
+    pub(super) has_rolled_back: bool,
 }
 
 impl Unpublished {
@@ -124,7 +124,7 @@ struct Leased {
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Contents {
     pub(super) size: Size,
-    pub(super) last_epoch: u64,
+    last_epoch: u64,
     has_values: bool,
 }
 
@@ -176,6 +176,15 @@ impl Workspace {
 
     pub(crate) fn with_unpublished<T>(&self, change: impl FnOnce(&mut Unpublished) -> T) -> T {
         change(self.state().unpublished.get_or_insert_default().as_mut())
+    }
+
+    /// Up to this size, keys are not worth the commits that put them in their places early.
+    pub(super) fn least_in_place(&self) -> Size {
+        let limit = self.commit_limit();
+        Size {
+            keys: limit.keys / LEAST_FRACTION,
+            bytes: limit.bytes / LEAST_FRACTION,
+        }
     }
 
     pub(super) fn omit(&self, span: Span) {
@@ -323,11 +332,7 @@ impl PartitionedWrites {
             return Err(needs_other_id());
         }
         workspace.omit_dropped().await?;
-        let limit = workspace.commit_limit();
-        let least = Size {
-            keys: limit.keys / LEAST_FRACTION,
-            bytes: limit.bytes / LEAST_FRACTION,
-        };
+        let (limit, least) = (workspace.commit_limit(), workspace.least_in_place());
         let is_enabled = Feature::DirectWrites.is_enabled(&*workspace.state().snapshot.txn);
         let may_lease = is_enabled && !declared.is_empty() && workspace.size_within(limit).await?.is_none();
         let spare_keys = Size::MAX

@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 use super::announcement::Announcement;
 use super::partition::PartitionedWrites;
 use super::passing::{ReadLayer, span_of};
+use super::uncommitted::Comparison;
 use super::unpublished::exempt;
 use super::{Commit, CommitPhase, validation};
 use crate::checks::Checked;
@@ -178,6 +179,8 @@ struct Batch {
     reader: Option<Arc<Workspace>>,
     /// See [`PartitionedWrites::exclusive`].
     exclusive: Vec<Span>,
+    /// Set if keys that were absent, and still are, count as unchanged.
+    comparison: Option<Comparison>,
 }
 
 impl Batch {
@@ -253,6 +256,11 @@ impl Batch {
         let (mut items, mut passed) = (std::mem::take(&mut self.items), 0);
         self.bytes = 0;
         while let Some((key, at)) = self.first_conflict(storage, &mut items).await? {
+            if let Some(comparison) = &mut self.comparison
+                && Box::pin(comparison.pass(&mut items, &key, at)).await?
+            {
+                continue;
+            }
             let is_unneeded = self
                 .reader
                 .as_ref()
@@ -355,24 +363,20 @@ impl Commit {
 
     /// Asks storage whether one of its keys has changed up to the snapshot of the next attempt.
     pub(super) async fn validate(&mut self) -> SqlResult<()> {
-        self.look_for_conflicts().await?;
+        if !is_broken(Rule::OldChecks)
+            && let Err(error) = self.ask_storage().await
+        {
+            if let Some(key) = error.refusal().and_then(Refusal::key) {
+                self.note_lost_row(key);
+            }
+            return Err(error);
+        }
+        self.note_undo_layers();
         self.horizon.validated = self.snapshot.timestamp.unwrap_or_default();
         if self.announcement == Announcement::Compared {
             self.announcement = Announcement::Validated;
         }
         Ok(())
-    }
-
-    /// The same, but its keys are still checked from their own snapshots afterwards.
-    pub(super) async fn look_for_conflicts(&self) -> SqlResult<()> {
-        if is_broken(Rule::OldChecks) {
-            return Ok(());
-        }
-        self.ask_storage().await.inspect_err(|error| {
-            if let Some(key) = error.refusal().and_then(Refusal::key) {
-                self.note_lost_row(key);
-            }
-        })
     }
 
     /// Those under FOR KEY SHARE are validated at once.
@@ -408,6 +412,9 @@ impl Commit {
         batch.reader = Some(self.workspace.clone());
         batch.exclusive.clone_from(&self.partitioned.exclusive);
         let now = self.snapshot.timestamp.unwrap_or_default();
+        batch.comparison = self
+            .passes_absent_keys()
+            .then(|| Comparison::new(self.workspace.clone(), now));
         for (key, version) in &self.partitioned.writes {
             if let Some(since) = self.horizon.of_write(key, version.since, now) {
                 batch.add(storage, (key.clone(), None), since).await?;
@@ -465,14 +472,9 @@ impl Commit {
         }
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());
         self.workspace.enter(CommitPhase::Validating, &done, staged.keys);
-        let rolled_back = (self.workspace.state().unpublished.as_ref()).and_then(|it| it.rolled_back.clone());
         while let Some((key, version)) = writes.next().await? {
             if is_row_key(&key) && keys::storage(&key).is_some_and(|storage| staged.layer.covers(storage)) {
-                let since = self.horizon.of_write(&key, version.since, now);
-                let freed = rolled_back
-                    .as_ref()
-                    .map_or(0, |undo| undo.folded_at(&key, &version));
-                if let Some(since) = since.map(|since| since.max(freed)).filter(|since| *since < now) {
+                if let Some(since) = self.horizon.of_write(&key, version.since, now) {
                     batch.add(storage, (key.clone(), None), since).await?;
                 }
                 if let Some(&(markers, since)) = keys::storage(&key).and_then(|table| marked.get(&table))

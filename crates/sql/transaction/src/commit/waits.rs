@@ -129,6 +129,12 @@ impl Waits {
     }
 }
 
+/// A locker of a session that has no locks yet. The session counts its own scopes up from 0.
+pub(super) fn new_scope(session: u64) -> LockerId {
+    let scope = identifier() | 1 << 63;
+    LockerId { session, scope }
+}
+
 fn lock_timeout() -> SqlError {
     SqlError::new(
         state::LOCK_NOT_AVAILABLE,
@@ -155,7 +161,7 @@ impl Workspace {
     /// Its commit would do that under these locks. `timeout_ms`: the `lock_timeout`.
     pub async fn await_folds(&self, locks: &[Lock], timeout_ms: u64) -> SqlResult<()> {
         let snapshot = self.state().snapshot.clone();
-        for layer in &snapshot.layers {
+        for layer in snapshot.layers.iter().filter(|layer| layer.undo_lease.is_none()) {
             let is_locked = locks.iter().any(|lock| {
                 lock.mode.excludes_checks()
                     && keys::storage(&lock.key.0)
@@ -176,9 +182,11 @@ impl Commit {
         if self.waits.locker.is_none() {
             let known = Some(self.settings.session).filter(|session| *session != 0);
             self.waits.session = known.unwrap_or_else(|| identifier().max(1));
-            // The session counts its own scopes up from 0.
-            let (session, scope) = (self.waits.session, identifier() | 1 << 63);
-            self.waits.locker = self.workspace.shared.store().locker(LockerId { session, scope });
+            self.waits.locker = self
+                .workspace
+                .shared
+                .store()
+                .locker(new_scope(self.waits.session));
         }
         let Some(locker) = self.waits.locker.clone() else {
             return Ok(true);
@@ -229,17 +237,22 @@ impl Commit {
         if !std::mem::take(&mut self.waits.was_refused) && self.waits.has_fences() {
             return Ok(());
         }
+        let leases = Vec::from_iter(self.overtaking_leases());
         // The footprint lists no tables if there are very many.
         let layered = self.snapshot.layers.iter().flat_map(|layer| &layer.tables);
         let tables: BTreeSet<u32> = (self.footprint.tables().iter())
             .chain(layered.filter(|storage| self.workspace.has_written_version(**storage)))
             .chain(own.iter().flat_map(|layer| &layer.tables))
             .chain(&self.touched)
+            .chain(&leases)
             .copied()
             .collect();
         let fence = |storage| Lock {
             key: Key(keys::fence(storage)),
-            mode: match own.is_some_and(|layer| layer.covers(storage)) || self.touched.contains(&storage) {
+            mode: match own.is_some_and(|layer| layer.covers(storage))
+                || self.touched.contains(&storage)
+                || leases.contains(&storage)
+            {
                 true => LockMode::Exclusive,
                 false => LockMode::RowShare,
             },

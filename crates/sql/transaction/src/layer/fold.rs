@@ -23,9 +23,9 @@ use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
 use parking_lot::Mutex;
 
-use super::list::{allow_fold, is_leased};
+use super::list::allow_fold;
 use super::pace::{IN_FLIGHT, Pace, Step};
-use super::{Layer, List, block_keys, busy_key, fence_value, joined, revoke};
+use super::{Layer, List, block_keys, busy_key, fence_value, is_leased, joined, revoke};
 use crate::block::{Block, BlockInfo};
 use crate::pipeline::{Pipeline, persist, write};
 use crate::snapshot::Snapshot;

@@ -15,6 +15,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use super::Layer;
 use crate::Transactions;
 use crate::block::damaged;
+use crate::commit::validation;
 use crate::lease::check_mark;
 use crate::pipeline::{persist, write};
 
@@ -129,7 +130,6 @@ async fn relist(txn: &dyn Transaction, list: &List, layer: &Layer) -> SqlResult<
                 .map(|(key, value)| write(key, value)),
         );
     }
-    pass_locks_and_reserve(txn);
     Ok(writes)
 }
 
@@ -139,29 +139,36 @@ pub(crate) async fn announce(shared: &Transactions, layer: &Layer) -> SqlResult<
         let mut list = List::read(&*txn).await?;
         list.announced.retain(|other| other != layer);
         list.announced.push(layer.clone());
+        pass_locks_and_reserve(&*txn);
         Ok(((), relist(&*txn, &list, layer).await?))
     };
     persist(&**shared.store(), work).await
 }
 
 /// Publishes an undo layer, whose directory is staged. It has no blocks yet, so it hides nothing.
-pub(crate) async fn list_undo(shared: &Transactions, layer: &Layer) -> SqlResult<()> {
+/// The disks must have room for so many `bytes`. Returns `false` if its directory may be gone.
+pub(crate) async fn list_undo(shared: &Transactions, layer: &Layer, bytes: usize) -> SqlResult<bool> {
     let work = |txn: Arc<dyn Transaction>| async move {
-        let (mut list, mark) = (List::read(&*txn).await?, keys::garbage(layer.number));
-        if list.published.contains(layer) {
-            return Ok(((), Vec::new()));
+        let mut list = List::read(&*txn).await?;
+        if !is_leased(&*txn, layer.number).await? {
+            // An attempt with an unknown outcome may have listed it.
+            return Ok((list.published.contains(layer), Vec::new()));
         }
-        check_mark(txn.get(vec![mark.clone()], false).await?.pop().flatten().as_ref())?;
         list.published.push(layer.clone());
         let mut writes = relist(&*txn, &list, layer).await?;
-        writes.push(write(mark, None));
-        Ok(((), writes))
+        writes.push(write(keys::garbage(layer.number), None));
+        validation(&*txn)?.set_commit_options(CommitOptions {
+            ignores_locks: true,
+            deferred_bytes: bytes as u64,
+            ..CommitOptions::default()
+        });
+        Ok((true, writes))
     };
     persist(&**shared.store(), work).await
 }
 
 /// Whether the lease with this number still holds.
-pub(super) async fn is_leased(txn: &dyn Transaction, number: u32) -> SqlResult<bool> {
+pub(crate) async fn is_leased(txn: &dyn Transaction, number: u32) -> SqlResult<bool> {
     let mark = txn.get(vec![keys::garbage(number)], false).await?.pop();
     Ok(check_mark(mark.flatten().as_ref()).is_ok())
 }

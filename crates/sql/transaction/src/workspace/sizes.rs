@@ -102,6 +102,12 @@ impl Sizes {
         self.direct.contains_key(key)
     }
 
+    /// Whether it has marked the entries of an index of this table as garbage.
+    pub(crate) fn drops_index_of(&self, storage: u32) -> bool {
+        let marks = keys::dropped_index(storage, 0)..=keys::dropped_index(storage, u32::MAX);
+        self.direct.range(marks).next().is_some()
+    }
+
     /// Counts the write of a key that is no row key, or refuses it.
     pub(super) fn add_direct(&mut self, key: &Bytes, bytes: usize, epoch: u64) -> SqlResult<()> {
         let known = self.direct.get(key).copied();

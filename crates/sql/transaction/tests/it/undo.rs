@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::poll;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::{CommitSettings, Transactions, Workspace};
+use meridian_sql_types::SqlResult;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::yield_now;
@@ -25,6 +27,19 @@ fn current_cluster() -> (TestStore, Arc<Transactions>) {
     (store, transactions)
 }
 
+/// Only the commits of sessions, which know a catalog, have undo layers.
+fn settings() -> CommitSettings {
+    CommitSettings {
+        catalog: Some(Arc::new(Catalog::new(0, Vec::new()))),
+        ..CommitSettings::default()
+    }
+}
+
+fn commit(txn: &Workspace) -> BoxFuture<'_, SqlResult<()>> {
+    txn.begin_commit(settings());
+    txn.commit()
+}
+
 fn stored_rows(store: &TestStore) -> usize {
     let rows = store
         .keys()
@@ -34,19 +49,18 @@ fn stored_rows(store: &TestStore) -> usize {
 }
 
 /// Polls a commit until so many rows are in their places, and lets its chunks arrive.
-async fn fill_until(store: &TestStore, commit: &mut (impl Future + Unpin), rows: u16) {
+async fn fill_until(store: &TestStore, load: &mut (impl Future + Unpin), rows: u16) {
     while stored_rows(store) < usize::from(rows) {
-        assert!(poll!(&mut *commit).is_pending());
+        assert!(poll!(&mut *load).is_pending());
         yield_now().await;
     }
     tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
 /// What a session does if a commit is refused on a key that no statement has used.
-async fn redo(txn: &Workspace) -> meridian_sql_types::SqlResult<()> {
+async fn redo(txn: &Workspace) -> SqlResult<()> {
     assert!(txn.rebase(None).await.unwrap());
-    txn.begin_commit(CommitSettings::default());
-    txn.commit().await
+    commit(txn).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,19 +69,19 @@ async fn an_insert_writes_its_values_once_and_is_hidden_until_its_commit() {
         let (store, transactions) = cluster();
         store.state().has_shared_layers = true;
         store.state().has_undo_layers = has_undo_layers;
-        small(&transactions, 5).await.commit().await.unwrap();
+        commit(&*small(&transactions, 5).await).await.unwrap();
         let (txn, rng) = (begin(&transactions).await, &mut SmallRng::seed_from_u64(0));
         for id in 0..ROWS {
             let value: Vec<u8> = (0..10_000).map(|_| rng.random()).collect();
             txn.put(row(7, 2 * id), value.into()).await.unwrap();
         }
-        let mut commit = txn.commit();
+        let mut load = commit(&txn);
         if has_undo_layers {
-            fill_until(&store, &mut commit, ROWS + 1).await;
+            fill_until(&store, &mut load, ROWS + 1).await;
             transactions.fold_layers().await.unwrap();
             assert_eq!(sum(&transactions).await, 100);
         }
-        commit.await.unwrap();
+        load.await.unwrap();
         assert_eq!(store.written_bytes() / 200_000, copies);
         assert_eq!((stored_rows(&store), is_listed(&store).await), (21, false));
     }
@@ -77,10 +91,10 @@ async fn an_insert_writes_its_values_once_and_is_hidden_until_its_commit() {
 async fn a_key_that_exists_is_never_hidden_or_rolled_back() {
     for id in [0, 2, 38] {
         let (store, transactions) = current_cluster();
-        small(&transactions, id).await.commit().await.unwrap();
+        commit(&*small(&transactions, id).await).await.unwrap();
         let txn = even_rows(&store, ROWS).await;
-        let mut commit = txn.commit();
-        while poll!(&mut commit).is_pending() {
+        let mut load = commit(&txn);
+        while poll!(&mut load).is_pending() {
             assert!([100, 20].contains(&sum(&transactions).await));
         }
         assert_eq!(sum(&transactions).await, 20);
@@ -93,10 +107,10 @@ async fn a_snapshot_conflicts_with_the_commit_of_the_keys_that_were_hidden_from_
         for takes_new_snapshot in [false, true] {
             let (store, transactions) = current_cluster();
             let txn = even_rows(&store, ROWS).await;
-            let mut commit = txn.commit();
-            fill_until(&store, &mut commit, 1).await;
+            let mut load = commit(&txn);
+            fill_until(&store, &mut load, 1).await;
             let writer = begin(&transactions).await;
-            fill_until(&store, &mut commit, ROWS).await;
+            fill_until(&store, &mut load, ROWS).await;
             writer.refresh(0).await.unwrap();
             writer.put(row(7, id), number(100)).await.unwrap();
             let reader = small(&transactions, 99).await;
@@ -104,14 +118,14 @@ async fn a_snapshot_conflicts_with_the_commit_of_the_keys_that_were_hidden_from_
                 .check_ranges(vec![(row(7, id), row(7, id + 1))])
                 .await
                 .unwrap();
-            commit.await.unwrap();
+            load.await.unwrap();
             for other in [reader, writer] {
                 if takes_new_snapshot {
                     other.refresh(0).await.unwrap();
                 }
                 match is_conflict {
-                    true => assert_eq!(lost_on(other.commit().await), Some(row(7, id))),
-                    false => other.commit().await.unwrap(),
+                    true => assert_eq!(lost_on(commit(&other).await), Some(row(7, id))),
+                    false => commit(&other).await.unwrap(),
                 }
             }
         }
@@ -122,13 +136,13 @@ async fn a_snapshot_conflicts_with_the_commit_of_the_keys_that_were_hidden_from_
 async fn writers_of_other_rows_commit_beside_it() {
     let (store, transactions) = current_cluster();
     let (older, txn) = (small(&transactions, 3).await, even_rows(&store, ROWS).await);
-    let mut commit = txn.commit();
-    fill_until(&store, &mut commit, ROWS / 2).await;
-    older.commit().await.unwrap();
+    let mut load = commit(&txn);
+    fill_until(&store, &mut load, ROWS / 2).await;
+    commit(&older).await.unwrap();
     for id in [5, 37] {
-        small(&transactions, id).await.commit().await.unwrap();
+        commit(&*small(&transactions, id).await).await.unwrap();
     }
-    commit.await.unwrap();
+    load.await.unwrap();
     assert_eq!(sum(&transactions).await, 320);
 }
 
@@ -137,10 +151,10 @@ async fn the_first_committer_of_a_key_wins() {
     for (id, filled) in [(2, ROWS), (2, 2), (38, 2)] {
         let (store, transactions) = current_cluster();
         let txn = even_rows(&store, ROWS).await;
-        let mut commit = txn.commit();
-        fill_until(&store, &mut commit, filled).await;
-        small(&transactions, id).await.commit().await.unwrap();
-        let mut lost = lost_on(commit.await);
+        let mut load = commit(&txn);
+        fill_until(&store, &mut load, filled).await;
+        commit(&*small(&transactions, id).await).await.unwrap();
+        let mut lost = lost_on(load.await);
         if filled == ROWS {
             lost = lost_on(redo(&txn).await);
         }
@@ -151,39 +165,110 @@ async fn the_first_committer_of_a_key_wins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_that_loses_anyway_rolls_nothing_back() {
+async fn a_writer_that_is_refused_on_a_hidden_key_rolls_nothing_back() {
     let (store, transactions) = current_cluster();
     let (older, txn) = (small(&transactions, 2).await, even_rows(&store, ROWS).await);
-    let mut commit = txn.commit();
-    fill_until(&store, &mut commit, ROWS).await;
-    assert_eq!(lost_on(older.commit().await), Some(row(7, 2)));
-    commit.await.unwrap();
+    let mut load = commit(&txn);
+    fill_until(&store, &mut load, ROWS).await;
+    assert_eq!(lost_on(commit(&older).await), Some(row(7, 2)));
+    load.await.unwrap();
     assert_eq!(sum(&transactions).await, 20);
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_commits_although_a_reader_or_a_schema_change_has_rolled_it_back() {
+async fn a_range_passes_the_rows_of_an_open_transaction_but_no_other_write() {
+    for written in [None, Some(1), Some(7), Some(8), Some(35)] {
+        for filled in [0, 2] {
+            let (store, transactions) = current_cluster();
+            for id in [3, 7, 9] {
+                commit(&*small(&transactions, id).await).await.unwrap();
+            }
+            let txn = even_rows(&store, ROWS).await;
+            let mut load = commit(&txn);
+            fill_until(&store, &mut load, 3 + filled).await;
+            let reader = small(&transactions, 99).await;
+            reader.check_ranges(vec![(row(7, 0), row(7, 50))]).await.unwrap();
+            fill_until(&store, &mut load, 3 + ROWS).await;
+            let Some(id) = written else {
+                commit(&reader).await.unwrap();
+                load.await.unwrap();
+                assert_eq!(sum(&transactions).await, 420);
+                continue;
+            };
+            let writer = begin(&transactions).await;
+            writer.put(row(7, id), number(5)).await.unwrap();
+            commit(&writer).await.unwrap();
+            assert_eq!(lost_on(commit(&reader).await), Some(row(7, id)));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_that_has_passed_hidden_rows_still_conflicts_with_their_commit() {
+    let (store, transactions) = current_cluster();
+    let (reader, txn) = (small(&transactions, 99).await, even_rows(&store, ROWS).await);
+    reader.check_ranges(vec![(row(7, 3), row(7, 50))]).await.unwrap();
+    let mut load = commit(&txn);
+    fill_until(&store, &mut load, ROWS).await;
+    // It is refused on the fence and on a hidden row. The attempt after its validation is aborted.
+    store.state().faults.extend([None, None, Some(Fault::Aborted)]);
+    let mut reading = commit(&reader);
+    while !store.state().faults.is_empty() {
+        assert!(poll!(&mut reading).is_pending());
+    }
+    load.await.unwrap();
+    assert_eq!(lost_on(reading.await), Some(row(7, 4)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_fails_no_other_writer_of_its_keys() {
+    let (store, transactions) = current_cluster();
+    let (rival, txn) = (even_rows(&store, ROWS).await, even_rows(&store, ROWS).await);
+    let mut load = commit(&txn);
+    fill_until(&store, &mut load, ROWS).await;
+    drop(load);
+    txn.rollback().await;
+    transactions.fold_layers().await.unwrap();
+    assert_eq!(stored_rows(&store), 0);
+    commit(&rival).await.unwrap();
+    assert_eq!(sum(&transactions).await, 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_index_build_conflicts_with_the_tombstone_of_an_absent_key() {
+    let (store, transactions) = current_cluster();
+    let (builder, writer) = (small(&transactions, 1).await, begin(&transactions).await);
+    writer.delete(row(7, 1)).await.unwrap();
+    commit(&writer).await.unwrap();
+    store.pass(20);
+    assert_eq!(lost_on(builder.commit().await), Some(row(7, 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_schema_change_that_drops_an_index_waits_for_a_rollback() {
     for filled in [2, ROWS] {
-        for is_schema_change in [false, true] {
+        for drops_index in [false, true] {
             let (store, transactions) = current_cluster();
             let txn = even_rows(&store, ROWS).await;
-            let mut commit = txn.commit();
-            fill_until(&store, &mut commit, filled).await;
-            let other = small(&transactions, 99).await;
-            match is_schema_change {
-                true => other.put(keys::table_version(7), "".into()).await.unwrap(),
-                false => other.check_ranges(vec![(row(7, 0), row(7, 3))]).await.unwrap(),
+            let mut load = commit(&txn);
+            fill_until(&store, &mut load, filled).await;
+            let other = begin(&transactions).await;
+            other.put(keys::table_version(7), "".into()).await.unwrap();
+            if drops_index {
+                other.put(keys::dropped_index(7, 2), "".into()).await.unwrap();
             }
-            other.commit().await.unwrap();
-            assert_eq!(sum(&transactions).await, 100);
-            if filled == ROWS {
-                assert!(keys::garbage_storage(&lost_on(commit.await).unwrap()).is_some());
+            commit(&other).await.unwrap();
+            assert_eq!(
+                (sum(&transactions).await, is_listed(&store).await),
+                (0, !drops_index)
+            );
+            if filled == ROWS && drops_index {
+                assert!(keys::storage(&lost_on(load.await).unwrap()).is_none());
                 redo(&txn).await.unwrap();
             } else {
-                commit.await.unwrap();
+                load.await.unwrap();
             }
-            transactions.fold_layers().await.unwrap();
-            assert_eq!((sum(&transactions).await, is_listed(&store).await), (120, false));
+            assert_eq!((sum(&transactions).await, is_listed(&store).await), (20, false));
         }
     }
 }
@@ -193,14 +278,14 @@ async fn a_redo_keeps_the_rows_unless_they_have_changed() {
     for is_changed in [false, true] {
         let (store, transactions) = current_cluster();
         let txn = even_rows(&store, ROWS).await;
-        txn.begin_commit(CommitSettings::default());
+        txn.begin_commit(settings());
         txn.get(vec![row(9, 0)], true).await.unwrap();
         let other = begin(&transactions).await;
         other.put(row(9, 0), number(1)).await.unwrap();
-        other.commit().await.unwrap();
+        commit(&other).await.unwrap();
         assert_eq!(lost_on(txn.commit().await), Some(row(9, 0)));
         assert!(txn.rebase(None).await.unwrap());
-        txn.begin_commit(CommitSettings::default());
+        txn.begin_commit(settings());
         if is_changed {
             txn.put(row(7, 1), number(100)).await.unwrap();
         }
@@ -209,6 +294,19 @@ async fn a_redo_keeps_the_rows_unless_they_have_changed() {
         assert_eq!(store.state().commits == before + 1, !is_changed);
         assert_eq!(sum(&transactions).await, if is_changed { 120 } else { 20 });
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_publications_in_the_same_commit_does_not_list_it_again() {
+    let (store, transactions) = current_cluster();
+    let txn = even_rows(&store, ROWS).await;
+    txn.put(keys::fence(9), "".into()).await.unwrap();
+    txn.begin_commit(CommitSettings {
+        touches_fences: true,
+        ..settings()
+    });
+    txn.commit().await.unwrap();
+    assert_eq!((sum(&transactions).await, is_listed(&store).await), (20, false));
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,7 +320,7 @@ async fn a_fault_in_any_of_its_commits_leaves_all_rows_or_none() {
                 .state()
                 .faults
                 .extend((0..position).map(|_| None).chain([Some(fault)]));
-            let committed = tokio::time::timeout(Duration::from_secs(1), txn.commit()).await;
+            let committed = tokio::time::timeout(Duration::from_secs(1), commit(&txn)).await;
             store.state().faults.clear();
             // The collector ends the leases of a dead process.
             for mark in store
@@ -282,7 +380,7 @@ async fn no_row_is_inserted_twice_and_no_snapshot_has_a_part_of_an_insert() {
                 for _ in 0..rng.random_range(0..60) {
                     yield_now().await;
                 }
-                match txn.commit().await.is_ok() || redo(&txn).await.is_ok() {
+                match commit(&txn).await.is_ok() || redo(&txn).await.is_ok() {
                     true => committed.push(own),
                     false => txn.rollback().await,
                 }

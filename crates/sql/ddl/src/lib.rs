@@ -187,7 +187,7 @@ impl<'a> Ddl<'a> {
         }
         // After a rename, the name could mean another relation on the search path.
         let named = ddl.named_locks(tree);
-        let queried = ddl.run.transaction.locks.queried_objects();
+        let mark = ddl.run.transaction.locks.mark_reads();
         if let Err(error) = Box::pin(ddl.statement(tree)).await {
             if error.code.starts_with("23") {
                 ddl.note_locks_after_violation(named?);
@@ -200,7 +200,8 @@ impl<'a> Ddl<'a> {
                 .hint("Connect to the database that needs them."));
         }
         if ddl.only_validates(tree) {
-            ddl.run.transaction.locks.note_validation(&queried);
+            let is_routine = |number| ddl.before.routine(Oid(number)).is_some();
+            ddl.run.transaction.locks.note_validation(mark, is_routine);
         }
         Box::pin(ddl.follow_types()).await?;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
@@ -223,19 +224,14 @@ impl<'a> Ddl<'a> {
         })
     }
 
-    /// Whether a statement has read rows only for indexes and constraints, which a writer's commit
-    /// can apply too. A routine may have copied them.
+    /// Whether a statement reads rows only for indexes and constraints, which a writer's commit can
+    /// apply too.
     fn only_validates(&self, statement: &ast::Ddl) -> bool {
-        let locks = &self.run.transaction.locks;
         let is_about_table = matches!(
             statement,
             ast::Ddl::AlterTable(_) | ast::Ddl::CreateIndex(_) | ast::Ddl::Reindex(_)
         );
-        (is_about_table || self.tag == "ALTER DOMAIN")
-            && locks
-                .read_objects()
-                .into_iter()
-                .all(|number| self.before.routine(Oid(number)).is_none())
+        is_about_table || self.tag == "ALTER DOMAIN"
     }
 
     async fn statement(&mut self, statement: &ast::Ddl) -> SqlResult<()> {

@@ -68,6 +68,7 @@ mod databases;
 mod deferred;
 mod describe;
 mod discards;
+mod examined;
 mod explain;
 mod frame;
 mod garbage;

@@ -62,6 +62,11 @@ struct State {
     read: BTreeSet<u32>,
     /// Those of them that it has read only to build indexes and to validate constraints.
     validated: BTreeSet<u32>,
+    /// Those that have entered `read` or left `validated` since the last validation, in that order.
+    /// `None` before the first schema change.
+    fresh_reads: Option<Vec<u32>>,
+    /// Whether a validation has found a routine among them.
+    has_used_routine: bool,
     /// How many referenced rows the validation of foreign keys has had checked one by one.
     parents: usize,
 }
@@ -485,22 +490,33 @@ impl Locks {
     /// with this OID. No table is stored under such an OID.
     pub fn note_read(&self, number: u32) {
         let mut state = self.0.lock();
-        state.read.insert(number);
-        state.validated.remove(&number);
+        if (state.read.insert(number) || state.validated.remove(&number))
+            && let Some(fresh) = &mut state.fresh_reads
+        {
+            fresh.push(number);
+        }
         state.rely_on_indexes(number);
     }
 
-    /// The objects that it has read for more than indexes and constraints.
-    pub fn queried_objects(&self) -> BTreeSet<u32> {
-        let state = self.0.lock();
-        &state.read - &state.validated
+    /// Before a schema change. Returns the mark for [`Self::note_validation`].
+    pub fn mark_reads(&self) -> usize {
+        let State {
+            read, fresh_reads, ..
+        } = &mut *self.0.lock();
+        fresh_reads
+            .get_or_insert_with(|| read.iter().copied().collect())
+            .len()
     }
 
-    /// After a statement that has read only for indexes and constraints. `queried`: the
-    /// [`Self::queried_objects`] before it.
-    pub fn note_validation(&self, queried: &BTreeSet<u32>) {
+    /// After a statement that has read only for indexes and constraints since the `mark`. That
+    /// counts for nothing once the transaction has used a routine, which may have copied the rows.
+    pub fn note_validation(&self, mark: usize, is_routine: impl Fn(u32) -> bool) {
         let mut state = self.0.lock();
-        state.validated = &state.read - queried;
+        let fresh = state.fresh_reads.replace(Vec::new()).unwrap_or_default();
+        state.has_used_routine |= fresh.iter().copied().any(is_routine);
+        if !state.has_used_routine {
+            state.validated.extend(fresh.into_iter().skip(mark));
+        }
     }
 
     /// Whether it has read a table, but cannot have copied its rows.

@@ -264,6 +264,48 @@ async fn statements_about_one_object_visit_no_others_on_any_node() {
     assert!(growing.is_empty(), "{growing:#?}");
 }
 
+/// `#` stands for a number.
+const IN_A_LONG_BLOCK: &str = "
+    CREATE TABLE t# (id serial PRIMARY KEY, n int REFERENCES kept)
+    INSERT INTO t# DEFAULT VALUES
+    CREATE INDEX ON t# (n)
+    ALTER TABLE t# ADD c int CHECK (c > 0)
+    CREATE VIEW v# AS TABLE t#
+    SELECT count(*) FROM v#
+    GRANT SELECT ON t# TO PUBLIC
+    ALTER TABLE old# ADD c int
+    DO 'BEGIN CREATE TABLE inner# (id int PRIMARY KEY); END'
+    DROP TABLE inner#
+    SAVEPOINT s; DROP VIEW v#; ROLLBACK TO s; RELEASE s";
+
+#[tokio::test]
+async fn a_statement_does_not_visit_the_earlier_changes_of_its_transaction() {
+    const ROUNDS: usize = 12;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        cluster.clear().await;
+        let mut session = node(&cluster);
+        run(&mut session, "CREATE TABLE kept (id int PRIMARY KEY)").await;
+        for round in 0..ROUNDS {
+            run(&mut session, &format!("CREATE TABLE old{round} (id int)")).await;
+        }
+        run(&mut session, &format!("BEGIN ISOLATION LEVEL {level}")).await;
+        let mut rounds = Vec::new();
+        for round in 0..ROUNDS {
+            let mut counts = Vec::new();
+            for text in lines(IN_A_LONG_BLOCK) {
+                let numbered = text.replace('#', &round.to_string());
+                counts.push((text, visits(&mut session, &numbered).await));
+            }
+            rounds.push(counts);
+        }
+        run(&mut session, "COMMIT").await;
+        let pairs = rounds[1].iter().zip(&rounds[ROUNDS - 1]);
+        let growing = Vec::from_iter(pairs.filter(|(early, late)| late.1 > early.1));
+        assert!(growing.is_empty(), "{level}: {growing:#?}");
+    }
+}
+
 #[tokio::test]
 async fn a_plan_lasts_until_something_changes_that_it_has_read_or_missed() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;

@@ -102,18 +102,24 @@ impl TransactionState {
 
     /// The tables that it has dropped, emptied or rewritten.
     fn replaced(&self) -> impl Iterator<Item = &Table> {
-        changed_tables(&self.before, &self.catalog).filter(|table| {
-            let now = self.catalog.table(table.oid);
-            now.is_none_or(|now| now.storage != table.storage)
-        })
+        changed_tables(&self.before, &self.catalog).filter(|table| self.has_replaced(table))
+    }
+
+    fn has_replaced(&self, table: &Table) -> bool {
+        let now = self.catalog.table(table.oid);
+        now.is_none_or(|now| now.storage != table.storage)
     }
 
     /// The tables that it has dropped or emptied without reading them. If it has read one, a replay
     /// shows whether it would treat the new rows differently. Temporary ones have no other writers.
     pub(super) fn discarded(&self) -> impl Iterator<Item = &Table> {
-        self.replaced().filter(|table| {
-            !self.scope.locks.has_read(table.storage) && !self.before.is_temporary_schema(table.schema)
-        })
+        changed_tables(&self.before, &self.catalog).filter(|table| self.has_discarded(table))
+    }
+
+    fn has_discarded(&self, table: &Table) -> bool {
+        self.has_replaced(table)
+            && !self.scope.locks.has_read(table.storage)
+            && !self.before.is_temporary_schema(table.schema)
     }
 }
 
@@ -121,7 +127,14 @@ impl Engine {
     /// Takes the snapshot after a schema change in a transaction block, if it is the first that
     /// discards rows.
     pub(super) async fn note_discards(&self, open: &mut TransactionState) -> SqlResult<()> {
-        if open.discardable.is_some() || open.discarded().next().is_none() {
+        if open.discardable.is_some() {
+            return Ok(());
+        }
+        let mut examined = std::mem::take(&mut open.without_discards);
+        let changed = examined.advance(&open.before, &open.catalog);
+        let mut tables = changed.iter().filter_map(|oid| open.before.table(*oid));
+        if !tables.any(|table| open.has_discarded(table)) {
+            open.without_discards = examined;
             return Ok(());
         }
         let snapshot = self.transactions.begin(Begin::only_reading(), Vec::new()).await?;

@@ -540,12 +540,16 @@ pub(super) fn changed_tables<'a>(before: &'a Catalog, after: &'a Catalog) -> imp
 /// The tables of `before` that new foreign keys refer to. Transactions that delete their rows
 /// meanwhile do not know that they must look for referring ones.
 pub(super) fn new_parents<'a>(before: &'a Catalog, after: &Catalog) -> Vec<&'a Table> {
-    let mut parents = BTreeSet::new();
-    for table in after.differing_tables(before) {
-        let known = before.table(table.oid).map(|old| old.foreign_keys.as_slice());
-        let is_new = |oid| known.unwrap_or_default().iter().all(|key| key.oid != oid);
-        let new = table.foreign_keys.iter().filter(|key| is_new(key.oid));
-        parents.extend(new.map(|key| key.to));
-    }
-    parents.into_iter().filter_map(|oid| before.table(oid)).collect()
+    let changed = after.differing_tables(before);
+    let parents = changed.flat_map(|table| new_parents_of(before, table));
+    let parents = BTreeMap::from_iter(parents.map(|parent| (parent.oid, parent)));
+    parents.into_values().collect()
+}
+
+/// The same for the foreign keys of one table.
+pub(super) fn new_parents_of<'a>(before: &'a Catalog, table: &Table) -> impl Iterator<Item = &'a Table> {
+    let known = before.table(table.oid).map(|old| old.foreign_keys.as_slice());
+    let is_new = move |oid| known.unwrap_or_default().iter().all(|key| key.oid != oid);
+    let new = table.foreign_keys.iter().filter(move |key| is_new(key.oid));
+    new.filter_map(|key| before.table(key.to))
 }

@@ -66,6 +66,7 @@ pub(super) use self::transactions::{Progress, can_commit};
 pub(super) use self::unplanned::RoutineStatement;
 use super::client::EngineSession;
 use super::cursor::Cursors;
+use super::examined::NewChildren;
 use super::replay::NoReplay;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
@@ -81,6 +82,7 @@ pub(crate) struct RoutineRuntime {
     pub(super) blocks: Mutex<Vec<Pending>>,
     pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,
+    new_children: Mutex<NewChildren>,
     generations: generation::Generations,
     simple_functions: Mutex<Vec<simple_functions::SimpleFunction>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
@@ -160,6 +162,7 @@ impl RoutineRuntime {
             blocks: Mutex::default(),
             cursors,
             calls: OnceLock::new(),
+            new_children: Mutex::default(),
             generations: generation::Generations::default(),
             simple_functions: Mutex::default(),
             changing: AtomicUsize::new(0),
@@ -170,6 +173,11 @@ impl RoutineRuntime {
     pub(super) fn begin_change(&self) -> Changing<'_> {
         self.changing.fetch_add(1, Ordering::Relaxed);
         Changing(self)
+    }
+
+    /// Whether the transaction's `own` catalog has [new parents](super::locks::new_parents).
+    pub(super) fn has_new_parents(&self, committed: &Arc<Catalog>, own: &Arc<Catalog>) -> bool {
+        self.new_children.lock().exist(committed, own)
     }
 
     fn is_changing(&self) -> bool {

@@ -22,6 +22,7 @@ use super::compatible::Refined;
 use super::contention_stats::Origins;
 use super::cursor::Cursors;
 use super::discards::Discardable;
+use super::examined::Examined;
 use super::newest_privileges::Followed;
 use super::plans::StoredDefinitions;
 use super::replay::ReplayLog;
@@ -73,6 +74,8 @@ pub(super) struct TransactionState {
     pub(super) session: OnceLock<Arc<SessionScope>>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
+    /// The changes that are known to discard no rows.
+    pub(super) without_discards: Examined,
     pub(super) log: ReplayLog,
     /// What the deferred triggers of its commit have done, for all its runs.
     pub(super) trigger_effects: Option<Box<Effects>>,
@@ -231,6 +234,7 @@ impl Engine {
             host: Arc::new(host),
             session: OnceLock::new(),
             discardable: None,
+            without_discards: Examined::default(),
             trigger_effects: None,
             has_awaited_in_triggers: false,
             log: ReplayLog::new(self.memory_in(&budget).hold()),
@@ -299,8 +303,7 @@ impl Engine {
                 Concurrency::Optimistic => !self.hot_rows.is_empty(),
                 Concurrency::ReadCommitted { locks_writes } => !locks_writes,
             },
-            has_new_parents: open.changes_schema()
-                && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),
+            has_new_parents: open.changes_schema() && open.host.has_new_parents(&open.before, &open.catalog),
         };
         run.committed = open.changes_schema().then(|| open.before.clone());
         run.is_read_only = open.begin.read_only;

@@ -18,7 +18,6 @@ use super::{Embedded, Opened, RoutineRuntime, Spi};
 use crate::engine::describe::{analyzed_part, fields_of};
 use crate::engine::frame::Frame;
 use crate::engine::lock_table::{lock_altered, lock_requested};
-use crate::engine::locks::new_parents;
 use crate::engine::replay::NoReplay;
 use crate::engine::schema_change::command_name;
 use crate::engine::statement::Command;
@@ -162,7 +161,7 @@ impl<'a> RoutineStatement<'a> {
             .extend(done.has_changed.then(|| syntax::redacted(statement)));
         pending.temporary.extend(done.temporary);
         pending.roles = done.roles.or(pending.roles.take());
-        pending.has_new_parents = !new_parents(&pending.committed, &done.catalog).is_empty();
+        pending.has_new_parents = host.has_new_parents(&pending.committed, &done.catalog);
         (pending.catalog, pending.has_changed) = (done.catalog, true);
         self.result.changed = (done.tag == "SELECT").then(|| frame.run.affected.load(Ordering::Relaxed));
         Ok(done.tag)

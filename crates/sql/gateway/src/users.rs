@@ -22,6 +22,16 @@ pub(crate) struct Users {
     access: Option<Access>,
     /// The last ones.
     known: Mutex<Option<Arc<Roles>>>,
+    /// The last value of the record that was read or written. A statement about roles needs it
+    /// several times, and the next one begins with its result.
+    decoded: Mutex<Option<Arc<Decoded>>>,
+}
+
+/// A value of the record, and what it means.
+struct Decoded {
+    stored: Option<Bytes>,
+    catalogue: Catalogue,
+    roles: Roles,
 }
 
 impl Users {
@@ -29,7 +39,26 @@ impl Users {
         Self {
             access,
             known: Mutex::default(),
+            decoded: Mutex::default(),
         }
+    }
+
+    fn decoded(&self, stored: Option<Bytes>) -> SqlResult<Arc<Decoded>> {
+        let last = self.decoded.lock().clone();
+        match last.filter(|last| last.stored == stored && last.roles.is_open() == self.is_open()) {
+            Some(last) => Ok(last),
+            None => Ok(self.remember(stored.clone(), Catalogue::decode(stored).map_err(refusal)?)),
+        }
+    }
+
+    fn remember(&self, stored: Option<Bytes>, catalogue: Catalogue) -> Arc<Decoded> {
+        let decoded = Arc::new(Decoded {
+            stored,
+            roles: convert::roles(&catalogue, self.is_open()),
+            catalogue,
+        });
+        *self.decoded.lock() = Some(decoded.clone());
+        decoded
     }
 
     /// While a cluster moves to TLS, it has an audit log, but nobody logs in.
@@ -102,8 +131,7 @@ impl Record for Users {
     }
 
     fn decode(&self, stored: Option<Bytes>) -> SqlResult<Roles> {
-        let catalogue = Catalogue::decode(stored).map_err(refusal)?;
-        Ok(convert::roles(&catalogue, self.is_open()))
+        Ok(self.decoded(stored)?.roles.clone())
     }
 
     fn encode(
@@ -113,11 +141,13 @@ impl Record for Users {
         renamed: Option<(&str, &str)>,
         removal: u64,
     ) -> SqlResult<Bytes> {
-        let catalogue = Catalogue::decode(stored).map_err(refusal)?;
-        let all = convert::definitions(&catalogue, roles, renamed);
-        let (_, bytes) = catalogue
+        let old = self.decoded(stored)?;
+        let all = convert::definitions(&old.catalogue, &old.roles, roles, renamed);
+        let (catalogue, bytes) = old
+            .catalogue
             .redefined(all, NewKey::random(!self.is_open()), Timestamp(removal))
             .map_err(refusal)?;
+        self.remember(Some(bytes.clone()), catalogue);
         Ok(bytes)
     }
 

@@ -21,7 +21,8 @@ use crate::{Context, SqlError, SqlResult};
 /// session may do everything.
 #[derive(Clone, Debug, Default)]
 pub struct Roles {
-    by_name: BTreeMap<String, Role>,
+    /// Copies share it until they change it.
+    by_name: Arc<BTreeMap<String, Role>>,
     /// Whether users log in. Otherwise every name that no role has is that of a superuser.
     has_logins: bool,
     removed: Removed,
@@ -44,7 +45,7 @@ impl Roles {
     pub fn stored(roles: impl IntoIterator<Item = Role>, is_open: bool, version: u64) -> Self {
         let roles = roles.into_iter().map(|role| (role.name.clone(), role));
         Self {
-            by_name: roles.collect(),
+            by_name: Arc::new(roles.collect()),
             has_logins: !is_open,
             version,
             ..Self::default()
@@ -175,13 +176,14 @@ impl Roles {
 
     /// Adds a role, or replaces the one with its name.
     pub fn insert(&mut self, role: Role) {
-        self.by_name.insert(role.name.clone(), role);
+        Arc::make_mut(&mut self.by_name).insert(role.name.clone(), role);
     }
 
     /// Removes a role with its memberships.
     pub fn remove(&mut self, name: &str) {
-        self.by_name.remove(name);
-        for role in self.by_name.values_mut() {
+        let by_name = Arc::make_mut(&mut self.by_name);
+        by_name.remove(name);
+        for role in by_name.values_mut() {
             role.leave(name);
             role.grantors.retain(|_, grantor| grantor != name);
         }
@@ -189,7 +191,7 @@ impl Roles {
 
     /// Gives a role another name.
     pub fn rename(&mut self, old: &str, new: &str) {
-        for mut role in std::mem::take(&mut self.by_name).into_values() {
+        for mut role in std::mem::take(Arc::make_mut(&mut self.by_name)).into_values() {
             role.rename(old, new);
             self.insert(role);
         }

@@ -98,15 +98,16 @@ fn role(name: &str, definition: Definition, is_superuser: bool, is_open: bool) -
     }
 }
 
-/// The definitions of a catalogue after its roles have become `new`. `renamed`: the old and the new
-/// name of one, which takes its permissions along.
+/// The definitions of a catalogue after its `old` roles have become `new`. `renamed`: the old and
+/// the new name of one, which takes its permissions along.
 pub(super) fn definitions(
     catalogue: &Catalogue,
+    old: &Roles,
     new: &Roles,
     renamed: Option<(&str, &str)>,
 ) -> BTreeMap<String, Definition> {
     let is_open = new.is_open();
-    let (old, mut stored) = (roles(catalogue, is_open), catalogue.definitions());
+    let mut stored = catalogue.definitions();
     let mut all = BTreeMap::from_iter(is_open.then(|| stored.remove_entry(ADMINISTRATOR)).flatten());
     for role in new.all() {
         let former = renamed.filter(|(_, to)| *to == role.name);

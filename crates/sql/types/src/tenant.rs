@@ -93,6 +93,7 @@ impl Tenants {
         });
         Tenant {
             memory,
+            session_memory: AtomicUsize::new(0),
             session_surplus: AtomicUsize::new(0),
             temp_files,
         }
@@ -103,6 +104,8 @@ impl Tenants {
 #[derive(Debug)]
 pub struct Tenant {
     pub(crate) memory: Shares,
+    /// The bytes of `memory` that this session has.
+    pub(crate) session_memory: AtomicUsize,
     /// The [`Surplus`](crate::memory::Surplus) of this session alone.
     pub(crate) session_surplus: AtomicUsize,
     /// The bytes of temporary files.

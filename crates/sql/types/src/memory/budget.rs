@@ -153,30 +153,69 @@ impl Budget {
         let Pool { limit, used, .. } = self.pool();
         let mut ceiling = usable(*limit);
         if let Some(shares) = self.shares() {
-            let usage = shares.take(bytes, usable).map_err(exhausted)?;
+            let usage = shares
+                .take(bytes, usable)
+                .map_err(|share| self.exhausted(Some(share), bytes))?;
             ceiling = usage.ceiling(*limit, ceiling.min(limit - limit / FAIR_PART));
         }
         if add_within(used, bytes, ceiling).is_some() {
+            if let Some(tenant) = self.tenant() {
+                tenant.session_memory.fetch_add(bytes, Relaxed);
+            }
             return Ok(());
         }
         if let Some(shares) = self.shares() {
             shares.give_back(bytes);
         }
-        let what = format!(
-            "out of memory: the {} MiB that this server has for SQL are in use",
-            limit >> 20
-        );
-        Err(SqlError::new(state::OUT_OF_MEMORY, what).hint(
-            "Run the statement again when others have ended, close cursors and prepared statements, \
-             or give the server more memory.",
-        ))
+        Err(self.exhausted(None, bytes))
     }
 
     pub(super) fn give_back(&self, bytes: usize) {
         self.pool().used.fetch_sub(bytes, Relaxed);
-        if let Some(shares) = self.shares() {
-            shares.give_back(bytes);
+        if let Some(tenant) = self.tenant() {
+            tenant.memory.give_back(bytes);
+            tenant.session_memory.fetch_sub(bytes, Relaxed);
         }
+    }
+
+    /// The error if a share, or else the process, lacks these bytes. A statement has several
+    /// accounts, so it can get here alone, and waiting for others would then not help.
+    #[cold]
+    fn exhausted(&self, share: Option<&Share>, bytes: usize) -> SqlError {
+        let (limit, whole, place, remedy) = match share {
+            Some(share) => (
+                share.limit,
+                share.to_string(),
+                "on this server",
+                format!("let a superuser raise {}", share.setting),
+            ),
+            None => (
+                self.limit(),
+                format!("the {} MiB that this server has", self.limit() >> 20),
+                "for SQL",
+                "give the server more memory".to_owned(),
+            ),
+        };
+        let own = self.tenant().map(|tenant| tenant.session_memory.load(Relaxed));
+        let Some(own) = own.filter(|own| own.saturating_add(bytes) > spill_threshold(limit)) else {
+            let what = format!("out of memory: {whole} {place} are in use");
+            return SqlError::new(state::OUT_OF_MEMORY, what).hint(format!(
+                "Run the statement again when others have ended, close cursors and prepared \
+                 statements, or {remedy}."
+            ));
+        };
+        let what = format!("out of memory: this session alone needs more than 3/4 of {whole} {place}");
+        SqlError::new(state::OUT_OF_MEMORY, what)
+            .detail(format!(
+                "Its statement, transaction, cursors and prepared statements had {} KiB, and the \
+                 statement needed {} KiB more.",
+                own >> 10,
+                bytes.div_ceil(1 << 10)
+            ))
+            .hint(format!(
+                "Use fewer rows or smaller values in one statement, close cursors and prepared \
+                 statements, or {remedy}."
+            ))
     }
 
     /// The error for a statement that exceeds its own limit.
@@ -223,15 +262,6 @@ impl Budget {
             taken: 0,
         }
     }
-}
-
-fn exhausted(share: &Share) -> SqlError {
-    let what = format!("out of memory: {share} on this server are in use");
-    SqlError::new(state::OUT_OF_MEMORY, what).hint(format!(
-        "Run the statement again when others have ended, close cursors and prepared statements, or \
-         let a superuser raise {}.",
-        share.setting
-    ))
 }
 
 #[cfg(test)]
@@ -285,6 +315,26 @@ mod tests {
         second.scratch().add(25 * MIB).unwrap();
         first.reserve(25 * MIB).unwrap();
         assert_eq!(process.used(), 0);
+    }
+
+    #[test]
+    fn a_session_that_exhausts_a_limit_alone_does_not_blame_others() {
+        for (total, of_user, whole) in [
+            (40, None, "the 40 MiB that this server has for SQL"),
+            (1_000, Some(40), "the 40 MiB that role \"ann\" has on this server"),
+        ] {
+            let process = Arc::new(Budget::new(total * MIB));
+            let [one, other] = [(); 2].map(|()| session(&process, ("ann", of_user), ("shop", None)));
+            let refusal = || one.scratch().add(20 * MIB).unwrap_err();
+            let rows = one.reserve(20 * MIB).unwrap();
+            assert_eq!(
+                refusal().message,
+                format!("out of memory: this session alone needs more than 3/4 of {whole}")
+            );
+            drop(rows);
+            let _rows = other.reserve(20 * MIB).unwrap();
+            assert_eq!(refusal().message, format!("out of memory: {whole} are in use"));
+        }
     }
 
     #[test]

@@ -102,6 +102,8 @@ const PATHS: &[(&str, u64)] = &[
     ("refit", 300),
     ("direct-write", 300),
     ("unlocked-rechecked", 300),
+    ("undo-layer", 200),
+    ("undo-rollback", 300),
 ];
 
 /// The paths that so many seeds should have taken, and have not.

@@ -251,6 +251,9 @@ impl Mutation {
             Self::Rule(Rule::StagedBlocks | Rule::StagedRevoked) => {
                 ("layers that share a table", sql::sharing_tables)
             }
+            Self::Rule(Rule::UndoAbsent | Rule::UndoAbandoned | Rule::UndoCommitted) => {
+                ("large inserts, lost locks", sql::inserting)
+            }
             Self::Rule(Rule::StagedMarker) => ("layers of shared locks, lost locks", sql::sharing_many_keys),
             Self::Rule(Rule::PackedLock) => ("large SQL transactions that lock their rows", sql::packing),
             Self::Rule(Rule::LayerLease) => (

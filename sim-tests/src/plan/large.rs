@@ -21,6 +21,11 @@ pub(super) fn shares_tables(seed: u64) -> bool {
     seed % 48 == 9 && seed > 9
 }
 
+/// Whether such a seed has large inserts, unless it shares tables. All these seeds have faults.
+pub(super) fn has_inserts(seed: u64) -> bool {
+    seed % 64 == 9
+}
+
 /// How a run makes transactions large and long.
 #[derive(Clone, Copy, Debug)]
 pub struct Large {
@@ -64,6 +69,19 @@ impl Plan {
         }
     }
 
+    /// Lets a large run insert at both levels. The first seed keeps its lots and its pace, because
+    /// no other of a short series has layers under faults.
+    pub(super) fn insert_bales(&mut self) {
+        let Some(sql) = &mut self.sql else { return };
+        sql.works = vec![Work::Lots, Work::Bales];
+        (sql.read_committed, sql.read_committed_sessions) = (vec![Work::Bales], 1);
+        if self.seed > 9 {
+            (sql.nodes, sql.works) = (3, vec![Work::Bales]);
+            self.faults.sql_crash = Some(Duration::from_secs(2));
+            self.commit_quickly();
+        }
+    }
+
     /// Lets the layers of a large run follow each other faster than they are folded.
     pub fn share_tables(&mut self) {
         if let Some((large, sql)) = self.large.as_mut().zip(self.sql.as_mut()) {
@@ -72,6 +90,11 @@ impl Plan {
             (sql.nodes, sql.works) = (3, vec![Work::Lots]);
             sql.read_committed.retain(|work| *work == Work::Lots);
         }
+        self.commit_quickly();
+    }
+
+    /// Fits many large commits into a short run.
+    fn commit_quickly(&mut self) {
         (self.latency, self.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
         self.clock_bound = Duration::from_micros(500);
         self.chaos = Duration::from_secs(8);

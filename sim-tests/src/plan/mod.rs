@@ -366,6 +366,8 @@ impl Plan {
             self.make_large(&mut part("large"), self.seed % 64 != 25);
             if large::shares_tables(self.seed) {
                 self.share_tables();
+            } else if large::has_inserts(self.seed) {
+                self.insert_bales();
             }
         } else if minority::spares_majority(self.seed) {
             self.spare_majority();

@@ -8,7 +8,7 @@ use rand::Rng;
 
 use super::session::{Level, Session, integer};
 use super::stored::Inspector;
-use super::{Feature, HOST, Process, Work, counters, families, forms, gauges, lots, seats, stock};
+use super::{Feature, HOST, Process, Work, bales, counters, families, forms, gauges, lots, seats, stock};
 use crate::plan::{ClientHost, TableSplits};
 use crate::workload::{Connect, Connector, Phase};
 
@@ -116,24 +116,26 @@ async fn check_end(
     inspector: &Inspector,
     deadline: Duration,
 ) -> SqlResult<Option<(&'static str, String)>> {
+    // First, because a layer may hide rows that its rollback then fails to delete.
+    while let Some(left) = abandoned(process, session, inspector).await? {
+        if process.time.elapsed() > deadline {
+            return Ok(Some(left));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
     for work in &process.plan.works {
         let what = match work {
             Work::Counters => counters::check_end(session, &process.notes).await?,
             Work::Forms => forms::check_end(session, &process.notes).await?,
             Work::Stock => stock::check_end(session, &process.notes).await?,
             Work::Lots => lots::check_end(session, &process.notes).await?,
+            Work::Bales => bales::check_end(session, &process.notes).await?,
             Work::Gauges => gauges::check_end(session, &process.notes).await?,
             _ => None,
         };
         if let Some(what) = what {
             return Ok(Some((rule(*work), what)));
         }
-    }
-    while let Some(left) = abandoned(process, session, inspector).await? {
-        if process.time.elapsed() > deadline {
-            return Ok(Some(left));
-        }
-        tokio::time::sleep(PAUSE).await;
     }
     check(process, session, inspector).await
 }
@@ -176,6 +178,7 @@ const fn rule(work: Work) -> &'static str {
         Work::Desks | Work::Permits => "SQL: locks exclude each other at every level",
         Work::Stock => stock::RULE,
         Work::Lots => lots::RULE,
+        Work::Bales => bales::RULE,
         Work::Gauges => gauges::RULE,
         Work::Seats => seats::RULE,
     }

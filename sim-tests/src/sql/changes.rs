@@ -123,6 +123,13 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE lot ALTER n TYPE bigint",
             "ALTER TABLE lot ALTER n TYPE int",
         ],
+        Work::Bales => &[
+            "REINDEX INDEX bale_batch",
+            "CREATE INDEX IF NOT EXISTS bale_size ON bale (size)",
+            "DROP INDEX IF EXISTS bale_size",
+            "ALTER TABLE bale ALTER mark TYPE bigint",
+            "ALTER TABLE bale ALTER mark TYPE int",
+        ],
         Work::Gauges => &[
             "CREATE INDEX IF NOT EXISTS gauge_audit_n ON gauge_audit (gauge, n)",
             "DROP INDEX IF EXISTS gauge_audit_n",

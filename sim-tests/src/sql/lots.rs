@@ -5,6 +5,7 @@
 //! in every snapshot: sum(n) = LOTS × START, by the table and by its index
 //! in every snapshot: there are LOTS shelves, though schema changes truncate and refill them
 //! every acknowledged transaction has its voucher, and no refused one has
+//! the rows of the ballast exist exactly if a transaction with them has its voucher
 //! a long reader gets the same rows again, or 72000
 //! ```
 
@@ -22,6 +23,9 @@ use super::session::{Session, integer};
 pub(super) const RULE: &str = "SQL: a large transaction is seen as a whole, and loses no update";
 const LOTS: i64 = 16;
 const START: i64 = 100;
+const BALLAST_ROWS: usize = 96;
+/// The vouchers below this one belong to transactions with the ballast.
+const FIRST_PLAIN_VOUCHER: i64 = 1 << 48;
 
 pub(super) const SETUP: &str = "
     CREATE TABLE lot (id int PRIMARY KEY, n int NOT NULL, note text);
@@ -34,12 +38,12 @@ pub(super) const SETUP: &str = "
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let shares_tables = notes.large.get().is_some_and(|large| large.shares_tables);
     if shares_tables && rng.random_bool(0.9) {
-        return shift(session, rng).await;
+        return shift(session, rng, notes).await;
     }
     match rng.random_range(0..20) {
         0 => read_long(session, rng, notes).await,
         1..8 => {
-            let voucher = rng.random_range(1..i64::MAX);
+            let voucher = rng.random_range(FIRST_PLAIN_VOUCHER..i64::MAX);
             let result = gather(session, rng, Some(voucher)).await;
             notes.receipts.add(voucher, &result);
             result?;
@@ -98,7 +102,7 @@ pub(super) async fn gather(session: &mut Session, rng: &mut StdRng, voucher: Opt
 }
 
 /// A large transaction on neighbouring lots, so that it often leaves those of another one alone.
-async fn shift(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+async fn shift(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let lots = if rng.random_bool(0.25) { 12 } else { 3 };
     let first = rng.random_range(1..=LOTS - lots + 1);
     let last = first + lots - 1;
@@ -108,13 +112,20 @@ async fn shift(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
         "INSERT INTO lot VALUES ({first}, {taken}) ON CONFLICT (id) DO UPDATE SET n = lot.n + {taken}"
     );
     session.run(&give).await?;
+    let mut voucher = rng.random_range(FIRST_PLAIN_VOUCHER..i64::MAX);
     if lots == 3 && rng.random_bool(0.2) {
+        voucher = rng.random_range(1..FIRST_PLAIN_VOUCHER);
         // With these rows, the fold lasts until the next writer of its lots is published.
-        let ballast = "INSERT INTO voucher SELECT generate_series(-96, -1) \
-                       ON CONFLICT (id) DO UPDATE SET id = excluded.id";
-        session.run(ballast).await?;
+        let ballast = format!(
+            "INSERT INTO voucher SELECT generate_series(-{BALLAST_ROWS}, -1) \
+             ON CONFLICT (id) DO UPDATE SET id = excluded.id"
+        );
+        session.run(&ballast).await?;
     }
-    session.run("COMMIT").await.map(drop)
+    let commit = format!("INSERT INTO voucher VALUES ({voucher}); COMMIT");
+    let result = session.run(&commit).await.map(drop);
+    notes.receipts.add(voucher, &result);
+    result
 }
 
 /// A small transaction: moves a whole lot or a part of it to another one.
@@ -195,8 +206,12 @@ pub(super) async fn check_end(session: &mut Session, notes: &Notes) -> SqlResult
     let ids = rows.chunks(1).map(|row| integer(row, 0));
     let found: BTreeMap<i64, i64> = ids.filter(|id| *id > 0).map(|id| (id, 1)).collect();
     let ballast = rows.len() - found.len();
-    if ![0, 96].contains(&ballast) {
-        notes.report(RULE, format!("{ballast} of the 96 rows of a ballast exist"));
+    let has_ballast = found.keys().any(|voucher| *voucher < FIRST_PLAIN_VOUCHER);
+    let expected = if has_ballast { BALLAST_ROWS } else { 0 };
+    if ballast != expected {
+        return Ok(Some(format!(
+            "the ballast has {ballast} rows instead of {expected}"
+        )));
     }
     Ok(notes.receipts.refute(&found))
 }

@@ -26,6 +26,7 @@
 //! | `gates` | no two committed transactions have held conflicting requested locks at once |
 //! | `stock` | additions count once, keep their bounds, and serve as a mutex |
 //! | `lots` | large transactions are visible atomically, and long ones read one snapshot |
+//! | `bales` | large inserts are visible atomically, and take no key twice |
 //! | `gauges` | triggers fire once, and notifications arrive once and in order |
 //! | `seats` | deferred and exclusion constraints hold |
 //!
@@ -50,9 +51,10 @@
 //! Another one in 16 is *large*: transactions of a few rows spill and commit as layers, storage
 //! validates those that pause, and the retention is 2 s. SQL nodes crash often. At the end, no
 //! layer and no staged key may be left. In a third of these seeds, `lots` is the only workload, and
-//! its table often has several layers.
+//! its table often has several layers. A sixth of them run `bales`.
 
 mod auditor;
+mod bales;
 mod changes;
 mod connection;
 mod counters;
@@ -140,6 +142,8 @@ pub enum Work {
     Stock,
     /// Large, small and long transactions on one table.
     Lots,
+    /// Large and small inserts into one table.
+    Bales,
     /// Increments with triggers and notifications.
     Gauges,
     /// Rows under deferred and exclusion constraints.
@@ -196,6 +200,7 @@ impl Work {
             Self::Permits => "permits",
             Self::Stock => "stock",
             Self::Lots => "lots",
+            Self::Bales => "bales",
             Self::Gauges => "gauges",
             Self::Seats => "seats",
         }
@@ -217,6 +222,7 @@ impl Work {
             Self::Desks | Self::Permits => desks::SETUP,
             Self::Stock => stock::SETUP,
             Self::Lots => lots::SETUP,
+            Self::Bales => bales::SETUP,
             Self::Gauges => gauges::SETUP,
             Self::Seats => seats::SETUP,
         }
@@ -227,7 +233,7 @@ impl Work {
         match self {
             Self::Transfers | Self::Stock => &[state::CHECK_VIOLATION],
             Self::Names => &[state::UNIQUE_VIOLATION, state::CHECK_VIOLATION],
-            Self::Payments => &[state::UNIQUE_VIOLATION],
+            Self::Payments | Self::Bales => &[state::UNIQUE_VIOLATION],
             Self::Families => &[state::FOREIGN_KEY_VIOLATION, state::UNIQUE_VIOLATION],
             Self::Seats => &[state::UNIQUE_VIOLATION, state::EXCLUSION_VIOLATION],
             _ => &[],
@@ -259,6 +265,7 @@ impl Work {
             Self::Permits => desks::permit_step(session, rng).await,
             Self::Stock => stock::step(session, rng, notes).await,
             Self::Lots => lots::step(session, rng, notes).await,
+            Self::Bales => bales::step(session, rng, notes).await,
             Self::Gauges => gauges::step(session, rng, notes).await,
             Self::Seats => seats::step(session, rng).await,
         }
@@ -280,6 +287,7 @@ impl Work {
             Self::Desks | Self::Permits => desks::check(session).await,
             Self::Stock => stock::check(session).await,
             Self::Lots => lots::check(session).await,
+            Self::Bales => bales::check(session).await,
             Self::Gauges => gauges::check(session).await,
             Self::Seats => seats::check(session).await,
         }

@@ -37,6 +37,10 @@ pub struct Notes {
     pub(super) stock: Tallies,
     /// The large transactions, by their receipts.
     pub(super) receipts: Tallies,
+    /// The rows of each batch of bales.
+    pub(super) bales: Tallies,
+    /// The first id of the newest large batch, which may be uncommitted.
+    pub(super) newest_bale: Cell<i64>,
     /// The increments of each gauge.
     pub(super) gauges: Tallies,
     /// How many processes still change the schema.

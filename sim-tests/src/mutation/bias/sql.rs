@@ -21,6 +21,13 @@ pub(super) fn sharing_tables(plan: &mut Plan) {
     plan.chaos = Duration::from_secs(20);
 }
 
+pub(super) fn inserting(plan: &mut Plan) {
+    large(plan);
+    if let Some(sql) = &mut plan.sql {
+        sql.works = vec![Work::Bales];
+    }
+}
+
 pub(super) fn validated(plan: &mut Plan) {
     large_with(plan, 4_000, 0);
 }

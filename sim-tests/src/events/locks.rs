@@ -53,7 +53,11 @@ pub enum LockEvent {
         cycle: Vec<u64>,
     },
     Dropped,
+    AwaitsVotes {
+        session: u64,
+    },
     Answered {
+        session: u64,
         keys: Vec<KeyRange>,
         newest: Timestamp,
     },
@@ -71,6 +75,7 @@ impl LockEvent {
             Self::Released(_) => "lock_released",
             Self::Deadlock { .. } => "lock_deadlock",
             Self::Dropped => "locks_dropped",
+            Self::AwaitsVotes { .. } => "lock_awaits_votes",
             Self::Answered { .. } => "lock_answered",
             Self::Passed(_) => "locks_passed",
         }
@@ -95,9 +100,13 @@ pub(super) fn read(name: &str, fields: &Fields) -> Result<Event, String> {
             cycle: fields.numbers("cycle")?,
         },
         "locks_dropped" => LockEvent::Dropped,
+        "lock_awaits_votes" => LockEvent::AwaitsVotes {
+            session: fields.number("session")?,
+        },
         "lock_answered" => {
             let locked = fields.keys("keys")?.into_iter().map(KeyRange::point);
             LockEvent::Answered {
+                session: fields.number("session")?,
                 keys: locked.chain(fields.ranges("watched")?).collect(),
                 newest: fields.timestamp("newest")?,
             }
@@ -179,7 +188,8 @@ impl fmt::Display for LockEvent {
             }
             Self::Deadlock { session, cycle } => write!(f, "{} {}", ShortSession(*session), Cycle(cycle)),
             Self::Dropped => Ok(()),
-            Self::Answered { keys, newest } => {
+            Self::AwaitsVotes { session } => write!(f, "{}", ShortSession(*session)),
+            Self::Answered { keys, newest, .. } => {
                 keys.iter().try_for_each(|keys| write!(f, "{} ", Range(keys)))?;
                 write!(f, "newest {}", Seconds(*newest))
             }

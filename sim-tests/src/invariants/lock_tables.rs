@@ -63,7 +63,10 @@ impl<'a> Table<'a> {
                 self.yielded.retain(|other| *other != claim);
             }
             LockEvent::Dropped => *self = Self::default(),
-            LockEvent::Deadlock { .. } | LockEvent::Answered { .. } | LockEvent::Passed(_) => {}
+            LockEvent::Deadlock { .. }
+            | LockEvent::AwaitsVotes { .. }
+            | LockEvent::Answered { .. }
+            | LockEvent::Passed(_) => {}
         }
     }
 }

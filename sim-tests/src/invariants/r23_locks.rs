@@ -6,7 +6,8 @@
 //! - **Queues.** One is not granted while the other has waited for longer, unless the owner names
 //!   one of the rule's exceptions.
 //! - **Grants.** For every answer with `newest`, and every committed T that writes one of its keys
-//!   and that this owner or a predecessor decided or voted for before: T.commit <= newest.
+//!   and that this owner or a predecessor decided or voted for before: T.commit <= newest. If the
+//!   answer has waited for votes, those that began during that wait do not count.
 //! - **Deadlocks.** A session is refused only as a member of a cycle in which each waits for the
 //!   next: at that moment if an owner refuses it, at one earlier moment if a query processor does.
 
@@ -85,18 +86,34 @@ pub fn queues(log: &Log<'_>) -> Vec<Violation> {
 /// Compares every answer with the versions of its keys.
 pub fn grants(log: &Log<'_>) -> Vec<Violation> {
     let versions = writes(log);
-    // The epoch in which each stream has last accepted an attempt.
-    let mut accepted: BTreeMap<(StreamId, TxnId, u32), Epoch> = BTreeMap::new();
+    // The epoch in which each stream has last accepted an attempt, and the event if that is a vote.
+    let mut accepted: BTreeMap<(StreamId, TxnId, u32), (Epoch, Option<usize>)> = BTreeMap::new();
+    let mut waiting_since: BTreeMap<(StreamId, u64), usize> = BTreeMap::new();
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         match &logged.event {
-            Event::Decided(one) => drop(accepted.insert((one.stream, one.txn, one.attempt), one.at.epoch)),
-            Event::Voted(one) => drop(accepted.insert((one.stream, one.txn, one.attempt), one.epoch)),
+            Event::Decided(one) => {
+                accepted.insert((one.stream, one.txn, one.attempt), (one.at.epoch, None));
+            }
+            Event::Voted(one) => {
+                accepted.insert((one.stream, one.txn, one.attempt), (one.epoch, Some(index)));
+            }
+            Event::Lock {
+                stream,
+                event: LockEvent::AwaitsVotes { session },
+                ..
+            } => drop(waiting_since.insert((*stream, *session), index)),
             Event::Lock {
                 stream,
                 epoch,
-                event: LockEvent::Answered { keys, newest },
+                event:
+                    LockEvent::Answered {
+                        session,
+                        keys,
+                        newest,
+                    },
             } => {
+                let granted = waiting_since.remove(&(*stream, *session)).unwrap_or(index);
                 let of_keys = keys
                     .iter()
                     .flat_map(|keys| versions.range::<[u8], _>(keys.bounds()));
@@ -106,8 +123,8 @@ pub fn grants(log: &Log<'_>) -> Vec<Violation> {
                     let Event::Decided(decided) = log.event(*decision)? else {
                         return None;
                     };
-                    let by = accepted.get(&(*stream, decided.txn, decided.attempt))?;
-                    (by <= epoch).then_some((decided.txn, *decision))
+                    let (by, vote) = accepted.get(&(*stream, decided.txn, decided.attempt))?;
+                    (by <= epoch && *vote < Some(granted)).then_some((decided.txn, *decision))
                 });
                 violations.extend(missed.map(|(txn, decision)| {
                     let what = format!("a grant names {}, and misses {}", Seconds(*newest), Short(txn));
@@ -162,7 +179,9 @@ mod tests {
     use meridian_types::{KeyRange, Timestamp};
 
     use super::*;
-    use crate::invariants::testing::{claim, counted, decided, granted, in_stream, judge, lock, opening};
+    use crate::invariants::testing::{
+        claim, counted, decided, granted, in_stream, judge, lock, opening, voted,
+    };
 
     fn of_one_owner(check: fn(&Log<'_>) -> Vec<Violation>, events: impl IntoIterator<Item = Event>) -> usize {
         judge(check, events.into_iter().map(|event| ("a-1", event))).len()
@@ -210,6 +229,7 @@ mod tests {
     fn an_answer_covers_earlier_writes_of_its_keys() {
         let answered = |key: &str, newest| {
             let answer = LockEvent::Answered {
+                session: 1,
                 keys: vec![KeyRange::point(key.into())],
                 newest: Timestamp(newest),
             };
@@ -223,6 +243,29 @@ mod tests {
             of_one_owner(grants, events)
         };
         assert_eq!([answered("k", 10), answered("l", 0), answered("k", 9)], [0, 0, 1]);
+    }
+
+    #[test]
+    fn an_answer_covers_the_votes_from_before_its_wait() {
+        let answered = |position_of_wait: Option<usize>| {
+            let mut events = vec![
+                opening(1, 1, (0, 0), 0),
+                in_stream(2, opening(1, 1, (0, 0), 0)),
+                Event::Voted(voted(1, 1, (5, 50), "k", "")),
+                in_stream(2, decided(1, 2, 1, 5, 10, "k")),
+                in_stream(2, counted(1, 1, 2)),
+                lock(LockEvent::Answered {
+                    session: 1,
+                    keys: vec![KeyRange::point("k".into())],
+                    newest: Timestamp(9),
+                }),
+            ];
+            if let Some(position) = position_of_wait {
+                events.insert(position, lock(LockEvent::AwaitsVotes { session: 1 }));
+            }
+            of_one_owner(grants, events)
+        };
+        assert_eq!([None, Some(3), Some(2)].map(answered), [1, 1, 0]);
     }
 
     #[test]

@@ -26,6 +26,7 @@
 //! | `lock_yielded` | adjudicator | stream, epoch, session, scope, key, mode | this lock lets the following grant or commit pass |
 //! | `lock_released` | adjudicator | stream, epoch, session, scope, key, mode | a lock ends |
 //! | `lock_deadlock` | adjudicator | stream, epoch, session, scope, cycle | a wait has closed a cycle, and leaves its queues next |
+//! | `lock_awaits_votes` | adjudicator | stream, epoch, session | a request has its locks, and its answer waits for open votes |
 //! | `lock_answered` | adjudicator | stream, epoch, session, scope, keys, watched, newest | it answers that a request has its locks |
 //! | `locks_passed` | adjudicator | stream, epoch, txn, attempt, session, written, deleted, checked, added | a commit, a vote or an attempt at its home passes R24 while the table is not empty; keys of this range, and session 0 for no locker |
 //! | `locks_dropped` | adjudicator | stream, epoch | its table is empty: it stops, or the fault `adjudicator: locks lost` has happened |

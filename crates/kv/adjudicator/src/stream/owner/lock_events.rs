@@ -43,6 +43,13 @@ impl Owner {
         );
     }
 
+    pub(super) fn log_awaited_votes(&self, call: &LockCall) {
+        tracing::trace!(
+            target: events::TARGET, event = "lock_awaits_votes", stream = self.stream.0,
+            epoch = self.log.epoch().0, session = call.request.locker.session
+        );
+    }
+
     pub(super) fn log_lock_answer<'a>(
         &self,
         call: &LockCall,

@@ -158,6 +158,7 @@ impl Owner {
         if open.is_empty() {
             reply.done(self.granted(&call, grant, at));
         } else if let Some((reply, _room)) = self.room_to_wait(&call, reply) {
+            self.log_awaited_votes(&call);
             let what = Granted { call, grant, open };
             self.parked.add_granted(Parked { what, reply, _room });
         }

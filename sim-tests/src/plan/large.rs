@@ -22,8 +22,9 @@ pub(super) fn shares_tables(seed: u64) -> bool {
 }
 
 /// Whether such a seed has large inserts, unless it shares tables. All these seeds have faults.
+/// Every fifth keeps the workloads that it has drawn.
 pub(super) fn has_inserts(seed: u64) -> bool {
-    seed % 64 == 9
+    seed % 64 == 9 && !seed.is_multiple_of(5)
 }
 
 /// How a run makes transactions large and long.

@@ -116,13 +116,27 @@ async fn check_end(
     inspector: &Inspector,
     deadline: Duration,
 ) -> SqlResult<Option<(&'static str, String)>> {
-    // First, because a layer may hide rows that its rollback then fails to delete.
+    if let Some(wrong) = check_receipts(process, session).await? {
+        return Ok(Some(wrong));
+    }
     while let Some(left) = abandoned(process, session, inspector).await? {
         if process.time.elapsed() > deadline {
             return Ok(Some(left));
         }
         tokio::time::sleep(PAUSE).await;
     }
+    // Again, because a layer may have hidden rows that its rollback has failed to delete.
+    match check_receipts(process, session).await? {
+        None => check(process, session, inspector).await,
+        wrong => Ok(wrong),
+    }
+}
+
+/// Compares the tables with what clients were told.
+async fn check_receipts(
+    process: &Process,
+    session: &mut Session,
+) -> SqlResult<Option<(&'static str, String)>> {
     for work in &process.plan.works {
         let what = match work {
             Work::Counters => counters::check_end(session, &process.notes).await?,
@@ -137,7 +151,7 @@ async fn check_end(
             return Ok(Some((rule(*work), what)));
         }
     }
-    check(process, session, inspector).await
+    Ok(None)
 }
 
 /// Work that the background tasks of the nodes have yet to finish, with the rule that demands it.

@@ -200,7 +200,10 @@ impl<'a> Ddl<'a> {
                 .hint("Connect to the database that needs them."));
         }
         if ddl.only_validates(tree) {
-            let is_routine = |number| ddl.before.routine(Oid(number)).is_some();
+            let is_routine = |number| match ddl.before.table_stored_at(number) {
+                Some(_) => Some(false),
+                None => Some(ddl.before.object(Oid(number))?.as_routine().is_some()),
+            };
             ddl.run.transaction.locks.note_validation(mark, is_routine);
         }
         Box::pin(ddl.follow_types()).await?;

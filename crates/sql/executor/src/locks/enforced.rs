@@ -67,6 +67,8 @@ struct State {
     fresh_reads: Option<Vec<u32>>,
     /// Whether a validation has found a routine among them.
     has_used_routine: bool,
+    /// Those that were dropped at the last validation. A rollback to a savepoint may restore one.
+    dropped_reads: BTreeSet<u32>,
     /// How many referenced rows the validation of foreign keys has had checked one by one.
     parents: usize,
 }
@@ -510,10 +512,17 @@ impl Locks {
 
     /// After a statement that has read only for indexes and constraints since the `mark`. That
     /// counts for nothing once the transaction has used a routine, which may have copied the rows.
-    pub fn note_validation(&self, mark: usize, is_routine: impl Fn(u32) -> bool) {
+    /// `is_routine` returns `None` for an object that does not exist.
+    pub fn note_validation(&self, mark: usize, is_routine: impl Fn(u32) -> Option<bool>) {
         let mut state = self.0.lock();
         let fresh = state.fresh_reads.replace(Vec::new()).unwrap_or_default();
-        state.has_used_routine |= fresh.iter().copied().any(is_routine);
+        let dropped = std::mem::take(&mut state.dropped_reads);
+        for number in dropped.into_iter().chain(fresh.iter().copied()) {
+            match is_routine(number) {
+                Some(is_routine) => state.has_used_routine |= is_routine,
+                None => drop(state.dropped_reads.insert(number)),
+            }
+        }
         if !state.has_used_routine {
             state.validated.extend(fresh.into_iter().skip(mark));
         }
@@ -672,5 +681,24 @@ mod tests {
         };
         assert_eq!(locks.tables(), [escalated]);
         assert_eq!(locks.rows().len(), MAX_ROWS);
+    }
+
+    #[test]
+    fn a_routine_that_a_rollback_has_restored_may_copy_rows() {
+        const ROUTINE: u32 = 1;
+        let locks = Locks::default();
+        locks.note_read(ROUTINE);
+        for (table, of_routine) in [(7, None), (8, Some(true))] {
+            let mark = locks.mark_reads();
+            locks.note_read(table);
+            locks.note_validation(mark, |number| {
+                if number == ROUTINE {
+                    of_routine
+                } else {
+                    Some(false)
+                }
+            });
+        }
+        assert_eq!([7, 8].map(|table| locks.has_only_validated(table)), [true, false]);
     }
 }

@@ -157,14 +157,14 @@ impl Record for Users {
     }
 
     fn learn(&self, stored: Option<Bytes>) -> SqlResult<()> {
-        let catalogue = Catalogue::decode(stored).map_err(refusal)?;
+        let decoded = self.decoded(stored)?;
         if let Some(access) = &self.access {
-            access.learn(catalogue);
+            access.learn(decoded.catalogue.clone());
             return Ok(());
         }
         let mut known = self.known.lock();
-        if known.as_ref().map_or(0, |known| known.version()) < catalogue.version() {
-            *known = Some(Arc::new(convert::roles(&catalogue, true)));
+        if known.as_ref().map_or(0, |known| known.version()) < decoded.catalogue.version() {
+            *known = Some(Arc::new(decoded.roles.clone()));
         }
         Ok(())
     }

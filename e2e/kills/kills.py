@@ -72,6 +72,8 @@ CASES = {
     ),
     "update": Case(INDEXED, f"UPDATE t SET v = v || '+' WHERE {LARGE}", FIRST_ROW),
     "delete": Case(INDEXED, f"DELETE FROM t WHERE {LARGE} AND id % 4 > 0", FIRST_ROW),
+    # The rows go straight to their places, beneath an undo layer.
+    "copy-existing": Case(f"{CREATE}; {INDEX}", COPY, FIRST_ROW, INSERT),
     # The rows go into a layer, and the entries straight into their index.
     "update-and-index": Case(
         PLAIN, f"BEGIN; UPDATE t SET v = v || '+' WHERE {LARGE}; {INDEX}; COMMIT", INDEXES, None
@@ -218,6 +220,11 @@ class Trial:
             print(f"{self.name}, killed {when}: {left}, answered: {told.result()}", flush=True)
             if found == before and case.probe == INDEXES:
                 self.repeat_with_other_rows(case)
+            elif found == before and case.statements == COPY:
+                # The same rows meet the undo layer of the killed load, and roll it back.
+                with self.server.connect() as session:
+                    self.execute(session, COPY)
+                    assert checked_state(session) == after, "a repeated load differs"
 
     def repeat_with_other_rows(self, case: Case) -> None:
         """The entries that a killed build has left must not become part of the next index."""

@@ -2,6 +2,7 @@
 //! snapshot (R25). A full set takes in keys that were not read. That can cause false conflicts, but
 //! hides none.
 
+mod backdated;
 mod guards;
 mod references;
 
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
 
+use self::backdated::Backdated;
 use self::guards::Guards;
 pub(crate) use self::references::References;
 use crate::{Span, successor};
@@ -46,6 +48,7 @@ pub(crate) struct Checks {
     last_epoch: u64,
     /// The epoch in which the running statement began.
     pub(crate) statement: u64,
+    pub(crate) backdated: Backdated,
 }
 
 fn size((start, end): &Checked) -> usize {
@@ -99,6 +102,7 @@ impl Checks {
             guards.note(&checked);
         }
         if let Some(known) = self.all.get_mut(&checked) {
+            self.backdated.note(&checked, known.since, check.since);
             return known.join(check);
         }
         if checked.1.as_ref().is_some_and(|end| *end <= checked.0) {
@@ -136,16 +140,19 @@ impl Checks {
         let mut merged: Vec<(Checked, Check)> = Vec::new();
         for (((start, end), check), is_closed) in all.into_iter().zip(is_closed) {
             match merged.last_mut().filter(|_| is_closed) {
-                Some(((first, last), joined)) => {
-                    let before = last.take().unwrap_or_else(|| successor(first));
-                    *last = Some(before.max(end.unwrap_or_else(|| successor(&start))));
+                Some((wider, joined)) => {
+                    let before = wider.1.take().unwrap_or_else(|| successor(&wider.0));
+                    wider.1 = Some(before.max(end.unwrap_or_else(|| successor(&start))));
+                    self.backdated.note(wider, joined.since, check.since);
                     joined.join(check);
                 }
                 None => merged.push(((start, end), check)),
             }
         }
         for (checked, check) in merged {
-            self.all.entry(checked).or_insert(check).join(check);
+            let known = self.all.entry(checked.clone()).or_insert(check);
+            self.backdated.note(&checked, known.since, check.since);
+            known.join(check);
         }
         self.bytes = self.all.keys().map(size).sum();
     }

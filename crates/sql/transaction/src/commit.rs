@@ -425,6 +425,7 @@ impl Commit {
             && (self.own_layer().is_some_and(is_coarse) || self.may_be_other_reference(key))
         {
             (self.needs_storage, self.has_met_writers) = (true, true);
+            self.has_met_hidden |= self.may_be_hidden(key);
             return true;
         }
         if let Some(at) = written_at.filter(|_| self.may_be_hidden(key)) {
@@ -446,10 +447,7 @@ impl Commit {
     /// Takes a snapshot in which no layer has one of its keys, and validates up to there.
     async fn advance_snapshot(&mut self) -> SqlResult<()> {
         loop {
-            // With its staged keys validated, the rest is short.
-            let holds_up_chunks = self.has_met_hidden && self.announcement == Announcement::Validated;
-            let is_unfenced =
-                self.needs_storage && self.announcement != Announcement::Absent && !holds_up_chunks;
+            let is_unfenced = self.needs_storage && self.validates_unfenced();
             match is_unfenced {
                 true => self.waits.admit_writers().await,
                 false => self.lock_fences().await?,

@@ -17,7 +17,7 @@
 //! | key | value |
 //! |---|---|
 //! | [`keys::layers`] | the format (1); in format 3, how many undo layers there are, and the number of each with that of its lease; from format 2 on, how many of the first layers are only announced; for each layer its number, its pages, how many tables, their storage |
-//! | [`keys::fence`] | the number of the layer that was last published or removed; after a removal, also a timestamp (8) after its fold |
+//! | [`keys::fence`] | the number of the layer that was last published or removed, except by the rollback of an undo layer; after a removal, also a timestamp (8) after its fold |
 //! | index 1 of the number, block, part (1) | a part of a [block](crate::block) |
 //! | index 2 of the number, page | for each block its keys, raw and stored bytes, and its first and last key with their lengths |
 //! | index 3 of the number | empty; a busy process asks the fold to give way |
@@ -70,6 +70,14 @@ impl Layer {
 
     pub(crate) fn shares_table_with(&self, other: &Self) -> bool {
         self.tables.iter().any(|storage| other.covers(*storage))
+    }
+
+    /// Whether it is an undo layer that can still be committed.
+    pub(crate) async fn is_open(&self, txn: &dyn Transaction) -> SqlResult<bool> {
+        match self.undo_lease {
+            Some(lease) => is_leased(txn, lease).await,
+            None => Ok(false),
+        }
     }
 
     fn page_keys(&self) -> impl Iterator<Item = Bytes> {

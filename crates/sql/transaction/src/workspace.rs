@@ -25,7 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
 use self::reads::{Sight, View};
-pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key, store_limits};
+pub(crate) use self::sizes::{Growth, Size, Sizes, is_entry, is_row_key, store_limits};
 pub(crate) use self::writes::Load;
 use crate::buffer::{Buffer, Mark};
 use crate::checks::{Checked, Checks};
@@ -507,7 +507,14 @@ impl Workspace {
         self.state().check((key, None), since);
     }
 
-    /// The same for a range.
+    /// The same for a key that only snapshots after `since` may have had.
+    pub fn check_deletion_since(&self, key: Bytes, since: u64) {
+        let (checked, mut state) = ((key, None), self.state());
+        state.checks.backdated.note(&checked, since, LAST);
+        state.check(checked, since);
+    }
+
+    /// Like [`Self::check_key_since`], for a range.
     pub fn check_span_since(&self, (start, end): Span, since: u64) {
         self.state().check((start, Some(end)), since);
     }

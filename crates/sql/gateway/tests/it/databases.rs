@@ -301,7 +301,8 @@ async fn a_database_is_dropped_while_a_large_commit_is_being_folded() {
         .unwrap();
     for text in [
         "CREATE TABLE t (id int PRIMARY KEY)",
-        "INSERT INTO t SELECT generate_series(1, 100)",
+        "INSERT INTO t VALUES (0)",
+        "DELETE FROM t; INSERT INTO t SELECT generate_series(1, 100)",
     ] {
         run(&mut loader, text).await.unwrap();
     }

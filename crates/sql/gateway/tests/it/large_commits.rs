@@ -1,5 +1,6 @@
 //! Transactions that commit as layers, on two nodes whose ordinary commits take 20 keys.
 
+mod undo;
 mod unpublished;
 
 use std::collections::BTreeSet;
@@ -302,11 +303,14 @@ async fn large_statements_get_through_on_a_busy_table() {
     }
 }
 
+/// A transaction that changes an old row needs an ordinary layer for its new ones too.
+const TOUCH: &str = "UPDATE t SET n = n WHERE id = 200";
+
 /// Inserts 1,000 rows beside another writer, so that the commit leaves its fold behind.
 async fn leave_fold(cluster: &Cluster, a: &Client, b: &Client) {
     rows(
         a,
-        "BEGIN; INSERT INTO t SELECT g, g, 1 FROM generate_series(201, 1200) g",
+        &format!("BEGIN; {TOUCH}; INSERT INTO t SELECT g, g, 1 FROM generate_series(201, 1200) g"),
     )
     .await;
     rows(b, "UPDATE t SET n = 2 WHERE id = 1").await;
@@ -345,7 +349,7 @@ async fn lock_timeout_ends_the_wait_of_a_commit_for_a_fold_if_its_locks_stop_wri
     for (round, first) in [(1, "SELECT pg_advisory_xact_lock(1);"), (2, "")] {
         let change = format!("BEGIN; {first} ALTER TABLE t ADD more int; SET LOCAL lock_timeout = 1");
         rows(&b, &change).await;
-        let load = format!("INSERT INTO t SELECT {round}000 + generate_series(1, 100)");
+        let load = format!("{TOUCH}; INSERT INTO t SELECT {round}000 + generate_series(1, 100)");
         rows(&loader, &load).await;
         let fold = cluster.stall_awaited_fold().await;
         // This timeout only ends a failed test.
@@ -361,8 +365,9 @@ async fn large_commits_pass_an_unfolded_layer_of_their_table() {
     for parameters in ["", READ_COMMITTED] {
         let (mut cluster, _, b) = Cluster::open(parameters).await;
         let loader = cluster.connect_without_folds(parameters).await;
-        let insert =
-            |ids: &str, n: i32| format!("INSERT INTO t SELECT g, g, {n} FROM generate_series({ids}) g");
+        let insert = |ids: &str, n: i32| {
+            format!("{TOUCH}; INSERT INTO t SELECT g, g, {n} FROM generate_series({ids}) g")
+        };
         rows(&loader, &insert("1001, 1100", 2)).await;
         rows(&b, &insert("1101, 1200", 3)).await;
         rows(&b, "UPDATE t SET n = n + 1 WHERE id BETWEEN 1091 AND 1110").await;
@@ -408,9 +413,10 @@ async fn a_deletion_that_has_waited_for_a_large_commit_cascades_to_its_rows() {
     let a = cluster.connect_without_folds(READ_COMMITTED).await;
     let observer = cluster.servers[1].connect_with("").await;
     let child = "CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES t ON DELETE CASCADE);
-        CREATE INDEX ON child (parent)";
+        CREATE INDEX ON child (parent); INSERT INTO child VALUES (0)";
     rows(&a, child).await;
-    let insert = "BEGIN; INSERT INTO child SELECT g, 1 + g / 100 FROM generate_series(1, 100) g";
+    let insert =
+        "BEGIN; DELETE FROM child; INSERT INTO child SELECT g, 1 + g / 100 FROM generate_series(1, 100) g";
     rows(&a, insert).await;
     let commit = async {
         eventually(&observer, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;

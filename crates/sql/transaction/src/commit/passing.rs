@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use super::Commit;
 use crate::checks::Checked;
-use crate::layer::{Layer, block_keys, fold_blocks, is_leased};
+use crate::layer::{Layer, block_keys, fold_blocks};
 use crate::run::Run;
 use crate::snapshot::Snapshot;
 use crate::workspace::is_row_key;
@@ -148,9 +148,8 @@ impl Commit {
         let run = self.snapshot.run_of(&self.workspace.shared, layer).await?;
         let mut spans = self.writes_in(layer);
         // A check passes the rows of an open transaction.
-        match layer.undo_lease {
-            Some(lease) if self.checks.is_empty() || is_leased(&*self.snapshot.txn, lease).await? => {}
-            _ => spans.extend(self.checks.iter().map(|(checked, _)| span_of(checked))),
+        if !self.checks.is_empty() && !layer.is_open(&*self.snapshot.txn).await? {
+            spans.extend(self.checks.iter().map(|(checked, _)| span_of(checked)));
         }
         // The run caches only its last block.
         spans.sort_unstable();

@@ -13,37 +13,40 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_types::mutation::{Rule, is_broken};
 
+use super::announcement::Announcement;
 use super::{Commit, validation};
 use crate::checks::Checked;
 use crate::layer::Layer;
-use crate::workspace::{State, is_row_key};
+use crate::workspace::{State, is_entry};
 use crate::{Workspace, successor};
 
 /// So many keys of two snapshots are compared at a time.
 const COMPARED_KEYS: usize = 1_000;
 
-/// Whether an undo layer can have this key. Guard keys and markers count by their tombstones.
-fn is_entry(key: &[u8]) -> bool {
-    is_row_key(key) && keys::index_of(key) != Some(0)
-}
-
 impl Commit {
     /// Whether a key that was absent and is absent now counts as unchanged. That holds for sessions
-    /// only: an index build relies on the tombstones of entries that it has yet to write.
+    /// only: an index build relies on the tombstones of entries that it has yet to write, and a
+    /// chunk of an undo layer on those of rows that a later statement has updated.
     pub(super) fn passes_absent_keys(&self) -> bool {
-        (self.horizon.catalog.is_some() || self.partitioned.fills.is_some())
-            && Feature::UndoLayers.is_enabled(&*self.snapshot.txn)
+        self.horizon.catalog.is_some() && Feature::UndoLayers.is_enabled(&*self.snapshot.txn)
     }
 
     /// Whether the owners may have refused it for a write of an undo layer. Without a sign of
     /// one, the refusal stands, so that ordinary conflicts cost no validation.
     pub(super) fn may_be_hidden(&self, key: &[u8]) -> bool {
-        let has_key = |(layer, _): &(Layer, u64)| {
+        let has_key = |layer: &Layer| {
             layer.undo_lease.is_some() && keys::storage(key).is_some_and(|storage| layer.covers(storage))
         };
         is_entry(key)
             && self.passes_absent_keys()
-            && (self.waits.needs_fences || self.workspace.state().seen.iter().any(has_key))
+            && (self.waits.needs_fences
+                || self.snapshot.layers.iter().any(has_key)
+                || self
+                    .workspace
+                    .state()
+                    .seen
+                    .iter()
+                    .any(|(layer, _)| has_key(layer)))
     }
 
     /// The numbers whose fences hold up the chunks that could overtake each of its validations.
@@ -52,6 +55,16 @@ impl Commit {
             self.has_met_hidden && self.footprint.meets(layer) && !self.partitioned.has_undo(layer)
         });
         layers.filter_map(|layer| layer.undo_lease)
+    }
+
+    /// Whether its next validation may be long, and must not stop the writers of its tables.
+    pub(super) fn validates_unfenced(&self) -> bool {
+        match self.announcement {
+            Announcement::Listed | Announcement::Compared => true,
+            Announcement::Absent => false,
+            // With its staged keys validated, the rest is short.
+            Announcement::Validated => self.overtaking_leases().next().is_none(),
+        }
     }
 
     /// Those that it has seen, and that may have been committed since its last validation.

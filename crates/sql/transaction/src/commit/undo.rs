@@ -210,7 +210,8 @@ impl Workspace {
         Ok(Some(undo))
     }
 
-    /// Its own chunks would conflict with a check of the table, and could fill a dropped index.
+    /// Its own chunks would conflict with a check of the table. In a table that it alters, they
+    /// could fill an index whose id another one takes.
     fn may_fill(&self, storage: u32) -> bool {
         let span = entries_of(storage);
         let is_whole = self.with_unpublished(|it| around(span.clone(), &it.omitted) == [span.clone()]);

@@ -420,6 +420,17 @@ impl Commit {
                 batch.add(storage, (key.clone(), None), since).await?;
             }
         }
+        let mut of_writes = None;
+        let needs_tombstones = self
+            .workspace
+            .state()
+            .checks
+            .backdated
+            .needs_tombstones(self.horizon.last);
+        if needs_tombstones && batch.comparison.is_some() {
+            batch.ask(storage).await?;
+            of_writes = batch.comparison.take();
+        }
         for (checked, since) in self.plain_checks() {
             let since = self.horizon.of_check(checked, *since);
             if since < now {
@@ -469,6 +480,10 @@ impl Commit {
                     }
                 }
             }
+        }
+        if of_writes.is_some() {
+            batch.ask(storage).await?;
+            batch.comparison = of_writes;
         }
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());
         self.workspace.enter(CommitPhase::Validating, &done, staged.keys);

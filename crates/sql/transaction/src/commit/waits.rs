@@ -161,13 +161,16 @@ impl Workspace {
     /// Its commit would do that under these locks. `timeout_ms`: the `lock_timeout`.
     pub async fn await_folds(&self, locks: &[Lock], timeout_ms: u64) -> SqlResult<()> {
         let snapshot = self.state().snapshot.clone();
-        for layer in snapshot.layers.iter().filter(|layer| layer.undo_lease.is_none()) {
+        for layer in &snapshot.layers {
             let is_locked = locks.iter().any(|lock| {
                 lock.mode.excludes_checks()
                     && keys::storage(&lock.key.0)
                         .is_some_and(|at| layer.covers(at) && lock.key.0 == keys::table_version(at))
             });
-            if is_locked && Feature::LargeData.is_enabled(&*snapshot.txn) {
+            if is_locked
+                && Feature::LargeData.is_enabled(&*snapshot.txn)
+                && !layer.is_open(&*snapshot.txn).await?
+            {
                 self.within_timeout(Fold::awaited(&self.shared, layer), timeout_ms)
                     .await?;
             }
@@ -260,7 +263,7 @@ impl Commit {
         let fences: Vec<Lock> = tables.into_iter().map(fence).collect();
         // A refused commit may have lost some, and must not wait for these while it has others.
         self.waits.unlock_fences().await;
-        Box::pin(self.take_turns(&fences)).await?;
+        Box::pin(self.take_turns(&fences, &leases)).await?;
         self.waits.fences.clone_from(&fences);
         if fences.is_empty() {
             return Ok(());
@@ -278,12 +281,16 @@ impl Commit {
     /// Waits for the other commits that write these fences, in a mode that holds up nobody else.
     /// Shorter ones could otherwise revoke its announcement until it validates behind its fences.
     /// A schema change takes turns too, because its table might otherwise never be without a layer.
-    async fn take_turns(&mut self, fences: &[Lock]) -> SqlResult<()> {
-        let is_altered = |fence: &Lock| {
-            keys::storage(&fence.key.0).is_some_and(|storage| self.workspace.has_written_version(storage))
+    /// The fences of `leases` have no turns: a turn could outlast them, and so break their order.
+    async fn take_turns(&mut self, fences: &[Lock], leases: &[u32]) -> SqlResult<()> {
+        let needs_turn = |fence: &&Lock| {
+            keys::storage(&fence.key.0).is_some_and(|storage| {
+                !leases.contains(&storage)
+                    && (fence.mode == LockMode::Exclusive || self.workspace.has_written_version(storage))
+            })
         };
         let locks: Vec<Lock> = (fences.iter())
-            .filter(|fence| fence.mode == LockMode::Exclusive || is_altered(fence))
+            .filter(needs_turn)
             .map(|fence| Lock {
                 key: fence.key.clone(),
                 mode: LockMode::ShareUpdateExclusive,

@@ -23,7 +23,7 @@ use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
 use parking_lot::Mutex;
 
-use super::list::allow_fold;
+use super::list::{allow_fold, relist};
 use super::pace::{IN_FLIGHT, Pace, Step};
 use super::{Layer, List, block_keys, busy_key, fence_value, is_leased, joined, revoke};
 use crate::block::{Block, BlockInfo};
@@ -154,9 +154,8 @@ pub(crate) async fn fold_all(shared: &Arc<Transactions>) -> SqlResult<()> {
         }
     }
     for layer in &list.published {
-        match layer.undo_lease {
-            Some(lease) if is_leased(&*txn, lease).await? => {}
-            _ => folds.push(Fold::of(shared, layer).ended),
+        if !layer.is_open(&*txn).await? {
+            folds.push(Fold::of(shared, layer).ended);
         }
     }
     drop(txn);
@@ -367,11 +366,16 @@ async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<((), Vec<
         return Ok(((), Vec::new()));
     }
     list.published.retain(|other| other != layer);
-    let mut writes = vec![list.to_write()];
-    let fence = fence_value(layer.number, txn.validation().and_then(Validation::snapshot));
-    for storage in &layer.tables {
-        writes.push(write(keys::fence(*storage), Some(fence.clone())));
-    }
+    let mut writes = match layer.undo_lease {
+        // Its tables may be dropped, and a new value would stay there for good.
+        Some(_) => relist(&*txn, &list, layer).await?,
+        None => {
+            let fence = fence_value(layer.number, txn.validation().and_then(Validation::snapshot));
+            let fences =
+                (layer.tables.iter()).map(|storage| write(keys::fence(*storage), Some(fence.clone())));
+            std::iter::once(list.to_write()).chain(fences).collect()
+        }
+    };
     let busy = is_busy(&*txn, layer.number)
         .await?
         .then(|| busy_key(layer.number));

@@ -118,7 +118,7 @@ fn pass_locks_and_reserve(txn: &dyn Transaction) {
 }
 
 /// Writes the list, and the fences of a layer as they are, so that later writers see the list.
-async fn relist(txn: &dyn Transaction, list: &List, layer: &Layer) -> SqlResult<Vec<Write>> {
+pub(super) async fn relist(txn: &dyn Transaction, list: &List, layer: &Layer) -> SqlResult<Vec<Write>> {
     let mut writes = vec![list.to_write()];
     for tables in layer.tables.chunks(FENCES_PER_READ) {
         let fences: Vec<Bytes> = tables.iter().copied().map(keys::fence).collect();

@@ -41,6 +41,11 @@ pub(crate) fn is_row_key(key: &[u8]) -> bool {
     keys::index_of(key).is_some_and(|index| index != u32::MAX)
 }
 
+/// Whether an undo layer can have this key. Guard keys and markers count by their tombstones.
+pub(crate) fn is_entry(key: &[u8]) -> bool {
+    is_row_key(key) && keys::index_of(key) != Some(0)
+}
+
 /// Why a transaction has stored rows or index entries. A full disk takes only deletions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Growth {

@@ -234,6 +234,40 @@ async fn a_rollback_fails_no_other_writer_of_its_keys() {
     assert_eq!(sum(&transactions).await, 20);
 }
 
+/// Another transaction inserts the row after the first snapshot, and deletes it after the second.
+#[tokio::test(start_paused = true)]
+async fn a_row_that_only_a_later_snapshot_had_conflicts_with_its_deletion() {
+    for usage in ["updated", "checked twice", "checked from before"] {
+        let (store, transactions) = current_cluster();
+        let txn = even_rows(&store, ROWS).await;
+        let (first, key) = (
+            txn.first_snapshot(),
+            row(if usage == "updated" { 7 } else { 9 }, 5),
+        );
+        for value in [Some(number(1)), None] {
+            let other = begin(&transactions).await;
+            match value.clone() {
+                Some(value) => other.put(key.clone(), value).await.unwrap(),
+                None => other.delete(key.clone()).await.unwrap(),
+            }
+            commit(&other).await.unwrap();
+            if value.is_some() {
+                txn.refresh(0).await.unwrap();
+                match usage {
+                    "updated" => txn.put(key.clone(), number(2)).await.unwrap(),
+                    "checked twice" => {
+                        txn.check_key_since(key.clone(), first);
+                        txn.check_key_since(key.clone(), txn.snapshot().unwrap());
+                    }
+                    _ => txn.check_deletion_since(key.clone(), first),
+                }
+            }
+        }
+        store.pass(20);
+        assert_eq!(lost_on(commit(&txn).await), Some(key), "{usage}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_index_build_conflicts_with_the_tombstone_of_an_absent_key() {
     let (store, transactions) = current_cluster();

@@ -221,7 +221,9 @@ async fn the_token_finds_the_duplicate_that_a_holder_has_left_in_a_layer() {
     let mut holder = engine.session("me", &[]).unwrap();
     for text in [
         "SET meridian.read_committed = on",
-        "BEGIN; INSERT INTO item SELECT generate_series(1, 100)",
+        "BEGIN; INSERT INTO item SELECT generate_series(1, 101)",
+        // Inserts alone would leave no layer.
+        "DELETE FROM item WHERE id = 101",
     ] {
         builds::run(&mut holder, text).await.unwrap();
     }

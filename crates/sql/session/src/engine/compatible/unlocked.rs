@@ -169,7 +169,7 @@ fn check_missing(open: &TransactionState, parent: &Table, missing: Vec<Bytes>) -
         .filter(|_| has_same_indexes)
         .ok_or_else(changed_schema)?;
     for key in missing {
-        open.workspace.check_key_since(key, since);
+        open.workspace.check_deletion_since(key, since);
     }
     Ok(())
 }

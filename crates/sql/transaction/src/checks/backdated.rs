@@ -1,0 +1,28 @@
+//! Tells whether a read set checks rows from a snapshot before the one in which they were read.
+//! Such a row may be absent in the earlier snapshot, so only its tombstone shows a deletion (R29b).
+
+use meridian_sql_ir::catalog::keys;
+
+use super::Checked;
+use crate::workspace::is_entry;
+
+/// The earliest and the latest snapshot of all such checks.
+#[derive(Default)]
+pub(crate) struct Backdated(Option<(u64, u64)>);
+
+impl Backdated {
+    /// Keys that were read in one of these snapshots are checked from the other.
+    pub(crate) fn note(&mut self, (start, end): &Checked, one: u64, other: u64) {
+        let index = |key: &[u8]| (keys::storage(key), keys::index_of(key));
+        if one != other && (is_entry(start) || end.as_ref().is_some_and(|end| index(end) != index(start))) {
+            let (earliest, latest) = self.0.unwrap_or((one, one));
+            self.0 = Some((earliest.min(one).min(other), latest.max(one).max(other)));
+        }
+    }
+
+    /// `last`: the last snapshot of the transaction, for which all later numbers stand.
+    pub(crate) fn needs_tombstones(&self, last: u64) -> bool {
+        self.0
+            .is_some_and(|(earliest, latest)| earliest < latest.min(last))
+    }
+}

@@ -53,7 +53,7 @@ use self::partition::{PartitionedWrites, Staged};
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
 use self::sharing::Overlaps;
-use self::undo::Undo;
+use self::undo::{Fills, Undo};
 pub(crate) use self::unpublished::{Unpublished, around};
 use self::validate::{Footprint, Horizon};
 use self::waits::Waits;
@@ -138,12 +138,12 @@ pub struct Submission(Option<Box<Commit>>);
 
 impl Submission {
     /// For a workspace whose only writes are these, which are not in its buffer. They ascend, and
-    /// fit into one commit. `fills`: the number of the undo layer that they belong to.
+    /// fit into one commit.
     pub(crate) fn of_chunk(
         workspace: &Arc<Workspace>,
         chunk: Vec<Write>,
         since: u64,
-        fills: Option<u32>,
+        fills: Option<Fills>,
     ) -> SqlResult<Self> {
         let versioned = |Write { key, value }| {
             (

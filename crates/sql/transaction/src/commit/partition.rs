@@ -13,7 +13,7 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use super::CommitPhase;
 use super::markers::NarrowedMarkers;
-use super::undo::Undo;
+use super::undo::{Fills, Undo};
 use crate::block::Version;
 use crate::checks::{Checked, References};
 use crate::layer::{Layer, Stager};
@@ -38,8 +38,8 @@ pub(super) struct PartitionedWrites {
     pub(super) staged: Option<Staged>,
     /// The undo layer that it commits.
     pub(super) undo: Option<Undo>,
-    /// It is a chunk, and fills the undo layer with this number.
-    pub(super) fills: Option<u32>,
+    /// It is a chunk of an undo layer.
+    pub(super) fills: Option<Fills>,
 }
 
 pub(super) struct Staged {
@@ -129,7 +129,7 @@ impl PartitionedWrites {
     /// Whether it commits or fills this layer.
     pub(super) fn has_undo(&self, layer: &Layer) -> bool {
         let committed = self.undo.as_ref().map(|undo| undo.layer.number);
-        committed.or(self.fills) == Some(layer.number)
+        committed.or(self.fills.map(|fills| fills.layer)) == Some(layer.number)
     }
 
     /// Commits the loads, and stages the layer if it needs one.

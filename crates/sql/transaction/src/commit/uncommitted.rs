@@ -25,10 +25,11 @@ const COMPARED_KEYS: usize = 1_000;
 
 impl Commit {
     /// Whether a key that was absent and is absent now counts as unchanged. That holds for sessions
-    /// only: an index build relies on the tombstones of entries that it has yet to write, and a
-    /// chunk of an undo layer on those of rows that a later statement has updated.
+    /// and most of their chunks: an index build relies on the tombstones of entries that it has yet
+    /// to write.
     pub(super) fn passes_absent_keys(&self) -> bool {
-        self.horizon.catalog.is_some() && Feature::UndoLayers.is_enabled(&*self.snapshot.txn)
+        (self.horizon.catalog.is_some() || self.partitioned.fills.is_some_and(|it| it.has_only_inserts))
+            && Feature::UndoLayers.is_enabled(&*self.snapshot.txn)
     }
 
     /// Whether the owners may have refused it for a write of an undo layer. Without a sign of

@@ -116,12 +116,23 @@ struct Filling {
     is_refused: AtomicBool,
 }
 
+/// What the commit of a chunk knows of its undo layer.
+#[derive(Clone, Copy)]
+pub(crate) struct Fills {
+    pub(super) layer: u32,
+    /// Its keys were written in the snapshot that lacks them. A later statement may have updated a
+    /// row, whose deletion only its tombstone would show.
+    pub(super) has_only_inserts: bool,
+}
+
 /// Whole blocks for one commit.
 #[derive(Default)]
 struct Chunk {
     values: Vec<Write>,
     parts: Vec<Write>,
     bytes: usize,
+    /// The latest snapshot in which one of the values was written.
+    latest: u64,
 }
 
 impl Filling {
@@ -180,7 +191,11 @@ impl Filling {
         };
         let mut writes = [&chunk.values[..], &chunk.parts[..]].concat();
         writes.sort_by(|a, b| a.key.cmp(&b.key));
-        let submission = Submission::of_chunk(&txn, writes, self.since, Some(layer.number))?;
+        let fills = Fills {
+            layer: layer.number,
+            has_only_inserts: chunk.latest <= self.since,
+        };
+        let submission = Submission::of_chunk(&txn, writes, self.since, Some(fills))?;
         match txn.submit(submission).await {
             Ok(()) => Ok(now),
             Err(error) if error.is_refusal() => Ok(None),
@@ -363,6 +378,8 @@ impl Workspace {
                 chunk
                     .parts
                     .extend(parts.map(|(key, part)| write(key, Some(part))));
+                let snapshots = block.writes.iter().map(|(_, version)| version.since);
+                chunk.latest = snapshots.fold(chunk.latest, u64::max);
                 let values = block.writes.into_iter();
                 chunk
                     .values

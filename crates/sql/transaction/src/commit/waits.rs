@@ -16,7 +16,7 @@ use futures::FutureExt;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{LockWatch, Locker};
+use meridian_sql_ir::store::{Begin, LockWatch, Locker};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::identifier;
@@ -167,10 +167,13 @@ impl Workspace {
                     && keys::storage(&lock.key.0)
                         .is_some_and(|at| layer.covers(at) && lock.key.0 == keys::table_version(at))
             });
-            if is_locked
-                && Feature::LargeData.is_enabled(&*snapshot.txn)
-                && !layer.is_open(&*snapshot.txn).await?
-            {
+            if !is_locked || !Feature::LargeData.is_enabled(&*snapshot.txn) {
+                continue;
+            }
+            // The transaction of its snapshot may have ended.
+            let reader = self.shared.store().begin(Begin::only_reading()).await?;
+            if !layer.is_open(&*reader).await? {
+                drop(reader);
                 self.within_timeout(Fold::awaited(&self.shared, layer), timeout_ms)
                     .await?;
             }

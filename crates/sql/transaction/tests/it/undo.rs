@@ -10,6 +10,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::{CommitSettings, Transactions, Workspace};
 use meridian_sql_types::SqlResult;
+use meridian_types::{Key, Lock, LockMode};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::yield_now;
@@ -55,6 +56,19 @@ async fn fill_until(store: &TestStore, load: &mut (impl Future + Unpin), rows: u
         yield_now().await;
     }
     tokio::time::sleep(Duration::from_millis(1)).await;
+}
+
+/// What the collector does with the leases of a dead process.
+async fn end_leases(store: &TestStore, transactions: &Arc<Transactions>) {
+    for mark in store
+        .keys()
+        .into_iter()
+        .filter(|key| keys::garbage_storage(key).is_some())
+    {
+        let collector = begin(transactions).await;
+        collector.delete(mark).await.unwrap();
+        collector.commit().await.unwrap();
+    }
 }
 
 /// What a session does if a commit is refused on a key that no statement has used.
@@ -230,7 +244,10 @@ async fn a_rollback_fails_no_other_writer_of_its_keys() {
     txn.rollback().await;
     transactions.fold_layers().await.unwrap();
     assert_eq!(stored_rows(&store), 0);
-    commit(&rival).await.unwrap();
+    let mut load = commit(&rival);
+    fill_until(&store, &mut load, ROWS).await;
+    assert_eq!(sum(&transactions).await, 0, "it has no undo layer");
+    load.await.unwrap();
     assert_eq!(sum(&transactions).await, 20);
 }
 
@@ -308,6 +325,28 @@ async fn only_a_schema_change_that_drops_an_index_waits_for_a_rollback() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_strong_lock_after_a_refused_commit_folds_only_an_abandoned_layer() {
+    for is_abandoned in [false, true] {
+        let (store, transactions) = current_cluster();
+        let txn = even_rows(&store, ROWS).await;
+        let mut load = commit(&txn);
+        fill_until(&store, &mut load, ROWS / 2).await;
+        let refused = small(&transactions, 99).await;
+        commit(&*small(&transactions, 99).await).await.unwrap();
+        assert_eq!(lost_on(commit(&refused).await), Some(row(7, 99)));
+        if is_abandoned {
+            end_leases(&store, &transactions).await;
+        }
+        let lock = Lock {
+            key: Key(keys::table_version(7)),
+            mode: LockMode::AccessExclusive,
+        };
+        refused.await_folds(&[lock], 0).await.unwrap();
+        assert_eq!(is_listed(&store).await, !is_abandoned);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_redo_keeps_the_rows_unless_they_have_changed() {
     for is_changed in [false, true] {
         let (store, transactions) = current_cluster();
@@ -356,16 +395,7 @@ async fn a_fault_in_any_of_its_commits_leaves_all_rows_or_none() {
                 .extend((0..position).map(|_| None).chain([Some(fault)]));
             let committed = tokio::time::timeout(Duration::from_secs(1), commit(&txn)).await;
             store.state().faults.clear();
-            // The collector ends the leases of a dead process.
-            for mark in store
-                .keys()
-                .into_iter()
-                .filter(|key| keys::garbage_storage(key).is_some())
-            {
-                let collector = begin(&transactions).await;
-                collector.delete(mark).await.unwrap();
-                collector.commit().await.unwrap();
-            }
+            end_leases(&store, &transactions).await;
             transactions.fold_layers().await.unwrap();
             let rows = values(&*begin(&transactions).await, 7).await.len();
             assert_eq!((stored_rows(&store), is_listed(&store).await), (rows, false));

@@ -221,8 +221,9 @@ class Trial:
             if found == before and case.probe == INDEXES:
                 self.repeat_with_other_rows(case)
             elif found == before and case.statements == COPY:
-                # The same rows meet the undo layer of the killed load, and roll it back.
+                # A validation passes the undo layer of the killed load. The same rows roll it back.
                 with self.server.connect() as session:
+                    session.execute("ALTER TABLE t ADD CHECK (v <> '')")
                     self.execute(session, COPY)
                     assert checked_state(session) == after, "a repeated load differs"
 

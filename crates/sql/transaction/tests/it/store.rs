@@ -212,6 +212,7 @@ struct Own {
     snapshot: Option<u64>,
     writes: BTreeMap<Bytes, Option<Bytes>>,
     checks: Vec<(Span, u64)>,
+    has_ended: bool,
 }
 
 fn point(key: &Bytes) -> Span {
@@ -234,6 +235,7 @@ impl Txn {
     fn decide(&self) -> SqlResult<Option<Fault>> {
         let (start, own) = (self.start(), std::mem::take(&mut *self.own()));
         self.own().snapshot = own.snapshot;
+        self.own().has_ended = true;
         let state = &mut *self.store.state();
         if own.writes.is_empty() {
             return Ok(None);
@@ -264,6 +266,7 @@ impl Txn {
 impl Transaction for Txn {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         assert!(self.own().writes.is_empty());
+        assert!(!self.own().has_ended, "a read follows the commit");
         let at = self.start();
         for key in keys.iter().filter(|_| for_update) {
             assert!(storage(key).is_none(), "the workspace checks the rows");

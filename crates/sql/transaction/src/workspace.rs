@@ -507,16 +507,14 @@ impl Workspace {
         self.state().check((key, None), since);
     }
 
-    /// The same for a key that only snapshots after `since` may have had.
-    pub fn check_deletion_since(&self, key: Bytes, since: u64) {
-        let (checked, mut state) = ((key, None), self.state());
-        state.checks.backdated.note(&checked, since, LAST);
-        state.check(checked, since);
-    }
-
-    /// Like [`Self::check_key_since`], for a range.
+    /// The same for a range.
     pub fn check_span_since(&self, (start, end): Span, since: u64) {
         self.state().check((start, Some(end)), since);
+    }
+
+    /// Some of its checks from `since` stand for rows that only a later snapshot may have had.
+    pub fn note_reads_after(&self, since: u64) {
+        self.state().checks.backdated.add(since, LAST);
     }
 
     /// Ends the checks that lie wholly within a range. The caller repeats the reads behind them.

@@ -14,9 +14,9 @@
 //! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
 //! | a schema change in such a mode | the version key | the same, if it has read the table |
 //!
-//! So whichever of two such transactions commits second has a conflict, unless the rows of the
-//! first are gone again (R29b). A schema change that has not read its table has the same effect
-//! before and after a writer. Checking the rows would only let it starve on a busy table.
+//! So whichever of two such transactions commits second has a conflict, unless none of its snapshots
+//! has had the rows of the first (R29b). A schema change that has not read its table has the same
+//! effect before and after a writer. Checking the rows would only let it starve on a busy table.
 //! Compatible transactions may conflict too: see `compatible`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +88,9 @@ impl TransactionState {
                     .chain([rows_of(table)])
                 {
                     self.workspace.check_span_since(span, since);
+                }
+                if self.is_read_committed() {
+                    self.workspace.note_reads_after(since);
                 }
             }
             if mode >= LockMode::Exclusive {

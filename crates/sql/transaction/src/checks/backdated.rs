@@ -15,9 +15,14 @@ impl Backdated {
     pub(crate) fn note(&mut self, (start, end): &Checked, one: u64, other: u64) {
         let index = |key: &[u8]| (keys::storage(key), keys::index_of(key));
         if one != other && (is_entry(start) || end.as_ref().is_some_and(|end| index(end) != index(start))) {
-            let (earliest, latest) = self.0.unwrap_or((one, one));
-            self.0 = Some((earliest.min(one).min(other), latest.max(one).max(other)));
+            self.add(one.min(other), one.max(other));
         }
+    }
+
+    /// Some rows that were read up to the snapshot `read` are checked from `since`.
+    pub(crate) fn add(&mut self, since: u64, read: u64) {
+        let (earliest, latest) = self.0.unwrap_or((since, read));
+        self.0 = Some((earliest.min(since), latest.max(read)));
     }
 
     /// `last`: the last snapshot of the transaction, for which all later numbers stand.

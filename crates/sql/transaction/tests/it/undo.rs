@@ -276,7 +276,10 @@ async fn a_row_that_only_a_later_snapshot_had_conflicts_with_its_deletion() {
                         txn.check_key_since(key.clone(), first);
                         txn.check_key_since(key.clone(), txn.snapshot().unwrap());
                     }
-                    _ => txn.check_deletion_since(key.clone(), first),
+                    _ => {
+                        txn.note_reads_after(first);
+                        txn.check_key_since(key.clone(), first);
+                    }
                 }
             }
         }

@@ -168,8 +168,9 @@ fn check_missing(open: &TransactionState, parent: &Table, missing: Vec<Bytes>) -
     let since = first_use
         .filter(|_| has_same_indexes)
         .ok_or_else(changed_schema)?;
+    open.workspace.note_reads_after(since);
     for key in missing {
-        open.workspace.check_deletion_since(key, since);
+        open.workspace.check_key_since(key, since);
     }
     Ok(())
 }

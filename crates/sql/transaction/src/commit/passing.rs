@@ -193,18 +193,23 @@ impl Commit {
         let seen = self.workspace.state().seen.clone();
         let ended = Vec::from_iter(self.ended_undo_layers(&self.workspace.state()).cloned());
         for (layer, from) in seen {
-            let is_read =
-                layer.undo_lease.is_none() && !self.horizon.is_validated() && self.footprint.meets(&layer);
-            let (at, committed_at) = match ended.contains(&layer) {
-                false if !is_read => continue,
-                false => (from.max(self.earliest_snapshot()), None),
-                true => match self
-                    .committed_at(&layer, from.max(self.earliest_snapshot()))
-                    .await?
-                {
-                    Some(commit) => (commit - 1, Some(commit)),
-                    None => continue,
-                },
+            let is_read = match layer.undo_lease {
+                None => !self.horizon.is_validated(),
+                // The comparison of absent keys passes a rollback at less cost, where it applies.
+                Some(_) => self.needs_tombstones(),
+            };
+            if !self.footprint.meets(&layer) || !(is_read || ended.contains(&layer)) {
+                continue;
+            }
+            let since = from.max(self.earliest_snapshot());
+            let committed_at = match ended.contains(&layer) {
+                true => self.committed_at(&layer, since).await?,
+                false => None,
+            };
+            let at = match committed_at {
+                Some(commit) => commit - 1,
+                None if is_read => self.horizon.of_range(since).max(since),
+                None => continue,
             };
             let snapshot = Snapshot::at(shared, at).await?;
             if snapshot.layers.contains(&layer) {

@@ -120,9 +120,9 @@ struct Filling {
 #[derive(Clone, Copy)]
 pub(crate) struct Fills {
     pub(super) layer: u32,
-    /// Its keys were written in the snapshot that lacks them. A later statement may have updated a
-    /// row, whose deletion only its tombstone would show.
-    pub(super) has_only_inserts: bool,
+    /// All values of the chunk were written in the first snapshot, which lacks their keys. Otherwise
+    /// one may update a newer row, whose deletion only its tombstone shows.
+    pub(super) is_from_first_snapshot: bool,
 }
 
 /// Whole blocks for one commit.
@@ -193,7 +193,7 @@ impl Filling {
         writes.sort_by(|a, b| a.key.cmp(&b.key));
         let fills = Fills {
             layer: layer.number,
-            has_only_inserts: chunk.latest <= self.since,
+            is_from_first_snapshot: chunk.latest <= self.since,
         };
         let submission = Submission::of_chunk(&txn, writes, self.since, Some(fills))?;
         match txn.submit(submission).await {

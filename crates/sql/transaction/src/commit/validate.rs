@@ -148,7 +148,7 @@ impl Horizon {
         }
     }
 
-    fn of_range(&self, since: u64) -> u64 {
+    pub(super) fn of_range(&self, since: u64) -> u64 {
         since.min(self.last).max(self.validated)
     }
 
@@ -361,6 +361,12 @@ impl Commit {
         writes.chain(checks).fold(self.horizon.last, u64::min)
     }
 
+    /// Whether a row that came and went must fail its checks.
+    pub(super) fn needs_tombstones(&self) -> bool {
+        let state = self.workspace.state();
+        state.checks.backdated.needs_tombstones(self.horizon.last)
+    }
+
     /// Asks storage whether one of its keys has changed up to the snapshot of the next attempt.
     pub(super) async fn validate(&mut self) -> SqlResult<()> {
         if !is_broken(Rule::OldChecks)
@@ -421,13 +427,7 @@ impl Commit {
             }
         }
         let mut of_writes = None;
-        let needs_tombstones = self
-            .workspace
-            .state()
-            .checks
-            .backdated
-            .needs_tombstones(self.horizon.last);
-        if needs_tombstones && batch.comparison.is_some() {
+        if self.needs_tombstones() && batch.comparison.is_some() {
             batch.ask(storage).await?;
             of_writes = batch.comparison.take();
         }

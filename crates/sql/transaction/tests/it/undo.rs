@@ -288,6 +288,41 @@ async fn a_row_that_only_a_later_snapshot_had_conflicts_with_its_deletion() {
     }
 }
 
+/// A table lock under READ COMMITTED checks a range in which every deletion counts.
+#[tokio::test(start_paused = true)]
+async fn a_range_that_needs_tombstones_passes_only_those_of_a_rollback() {
+    for is_folded_before in [false, true] {
+        for came_and_went in [None, Some(4), Some(5)] {
+            let (store, transactions) = current_cluster();
+            let txn = even_rows(&store, ROWS).await;
+            let mut load = commit(&txn);
+            fill_until(&store, &mut load, ROWS).await;
+            drop(load);
+            end_leases(&store, &transactions).await;
+            let holder = small(&transactions, 99).await;
+            let first = holder.first_snapshot();
+            holder.check_span_since((row(7, 0), row(7, 50)), first);
+            holder.note_reads_after(first);
+            if let Some(id) = came_and_went {
+                commit(&*small(&transactions, id).await).await.unwrap();
+                let other = begin(&transactions).await;
+                other.delete(row(7, id)).await.unwrap();
+                commit(&other).await.unwrap();
+            }
+            if is_folded_before {
+                transactions.fold_layers().await.unwrap();
+            }
+            store.pass(1);
+            holder.refresh(0).await.unwrap();
+            assert!(holder.snapshot() > Some(first));
+            match came_and_went {
+                Some(id) => assert_eq!(lost_on(commit(&holder).await), Some(row(7, id))),
+                None => commit(&holder).await.unwrap(),
+            }
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_index_build_conflicts_with_the_tombstone_of_an_absent_key() {
     let (store, transactions) = current_cluster();

@@ -140,13 +140,13 @@ impl Filling {
         if self.is_asked.load(Relaxed) {
             staging.note_writer();
         }
-        let (this, count) = (self.clone(), chunk.values.len());
+        let (this, bytes) = (self.clone(), chunk.bytes);
         let commit = async move {
             let snapshot = repeat(&**this.owner.shared.store(), || this.commit(&chunk)).await?;
             this.is_refused.fetch_or(snapshot.is_none(), Relaxed);
             Ok(snapshot)
         };
-        staging.start(count, commit).await
+        staging.start(bytes, commit).await
     }
 
     /// Commits a chunk like a client's transaction from `since`, so it respects the writes, locks

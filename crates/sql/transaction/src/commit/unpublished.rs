@@ -282,7 +282,7 @@ impl Workspace {
     async fn store_chunks(&self, target: Target, lease: &Arc<Lease>, done: &AtomicU64) -> SqlResult<()> {
         let (store, mut writes) = (self.shared.store(), self.writes_within(&target.span()));
         let mut staging = Staging::new(self, target.storage, IN_FLIGHT);
-        while let Some(chunk) = self.next_chunk(&mut writes).await? {
+        while let Some((chunk, bytes)) = self.next_chunk(&mut writes).await? {
             let (store, lease, count) = (store.clone(), lease.clone(), chunk.len());
             let commit = async move {
                 let (chunk, lease) = (&chunk, &lease);
@@ -295,14 +295,15 @@ impl Workspace {
                 };
                 persist(&*store, work).await
             };
-            staging.start(count, commit).await?;
+            staging.start(bytes, commit).await?;
             done.fetch_add(count as u64, Relaxed);
         }
         staging.finish().await
     }
 
-    /// It has no deletions, because the store has no key of a target that was free.
-    async fn next_chunk(&self, writes: &mut Writes) -> SqlResult<Option<Vec<Write>>> {
+    /// A chunk and its bytes. It has no deletions, because the store has no key of a target that was
+    /// free.
+    async fn next_chunk(&self, writes: &mut Writes) -> SqlResult<Option<(Vec<Write>, usize)>> {
         let (mut chunk, mut bytes) = (Vec::new(), 0);
         while chunk.len() < self.shared.resources.thresholds.chunk_keys()
             && bytes < CHUNK_BYTES
@@ -313,7 +314,7 @@ impl Workspace {
                 chunk.push(write(key, version.value));
             }
         }
-        Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
+        Ok((!chunk.is_empty()).then_some((chunk, bytes)))
     }
 }
 

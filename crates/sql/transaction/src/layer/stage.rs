@@ -12,7 +12,7 @@ use super::{Layer, block_parts, encode_info, page_key};
 use crate::block::{BlockInfo, BlockWriter, Version};
 use crate::lease::{Lease, check_mark};
 use crate::pipeline::{persist, write};
-use crate::throttle::{BYTES_PER_KEY, Staging};
+use crate::throttle::Staging;
 use crate::workspace::{Growth, is_row_key};
 use crate::{CHUNK_BYTES, Transactions, Workspace};
 
@@ -140,7 +140,7 @@ impl Stager {
             self.shared.store().clone(),
             self.lease.clone(),
         );
-        let weight = std::mem::take(&mut self.chunk_bytes) / BYTES_PER_KEY;
+        let bytes = std::mem::take(&mut self.chunk_bytes);
         let is_deletion = self.is_deletion;
         let commit = async move {
             let (chunk, lease) = (&chunk, &lease);
@@ -160,7 +160,7 @@ impl Stager {
             };
             persist(&*store, work).await
         };
-        self.staging.start(weight, commit).await
+        self.staging.start(bytes, commit).await
     }
 
     /// Returns when everything is known to be committed. `tables`: those of its keys, ascending.

@@ -11,7 +11,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Key, KeyRange};
 
-use super::{Throttle, YIELDING_COMMITS};
+use super::{BYTES_PER_KEY, Throttle, YIELDING_COMMITS};
 use crate::pipeline::Pipeline;
 use crate::{Transactions, Workspace};
 
@@ -68,10 +68,11 @@ impl Staging {
         }
     }
 
-    /// Starts the commit of so many keys when it is due. `commit` returns its snapshot.
+    /// Starts the commit of a chunk when it is due. `commit` returns its snapshot. Only its `bytes`
+    /// count for the pause, unlike in a fold, because a client waits for it.
     pub(crate) async fn start(
         &mut self,
-        keys: usize,
+        bytes: usize,
         commit: impl Future<Output = SqlResult<Option<u64>>> + Send + 'static,
     ) -> SqlResult<()> {
         let lookout = self.lookout.clone();
@@ -82,7 +83,7 @@ impl Staging {
             }
             if throttle.gives_way(&lookout.shared) {
                 self.pipeline.finish().await?;
-                throttle.pause(&lookout.shared, keys).await;
+                throttle.pause(&lookout.shared, bytes / BYTES_PER_KEY).await;
             }
         }
         // Not the first one, which may be the only one.

@@ -102,6 +102,24 @@ async fn an_insert_writes_its_values_once_and_is_hidden_until_its_commit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn beside_a_client_its_chunks_pause_by_their_bytes() {
+    for (bytes, pauses) in [(10, false), (60_000, true)] {
+        let (store, transactions) = current_cluster();
+        let txn = begin(&transactions).await;
+        for id in 0..ROWS {
+            txn.put(row(7, 2 * id), vec![1; bytes].into()).await.unwrap();
+        }
+        let mut load = commit(&txn);
+        fill_until(&store, &mut load, 1).await;
+        commit(&*small(&transactions, 99).await).await.unwrap();
+        // This clock advances only while all tasks sleep.
+        let began = tokio::time::Instant::now();
+        load.await.unwrap();
+        assert_eq!(began.elapsed() > Duration::from_millis(5), pauses, "{bytes}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_that_exists_is_never_hidden_or_rolled_back() {
     for id in [0, 2, 38] {
         let (store, transactions) = current_cluster();

@@ -13,7 +13,7 @@ use crate::{Transactions, logged};
 
 /// After each commit of a client, so many commits of the work give way.
 const YIELDING_COMMITS: usize = 32;
-/// So many bytes of wide rows or of blocks count as a key.
+/// So many bytes count as a key.
 pub(crate) const BYTES_PER_KEY: usize = 256;
 /// The shortest pause has a millisecond for so many keys.
 const KEYS_PER_PAUSE_MS: usize = 200;

@@ -25,9 +25,10 @@ impl Backdated {
         self.0 = Some((earliest.min(since), latest.max(read)));
     }
 
-    /// `last`: the last snapshot of the transaction, for which all later numbers stand.
-    pub(crate) fn needs_tombstones(&self, last: u64) -> bool {
-        self.0
-            .is_some_and(|(earliest, latest)| earliest < latest.min(last))
+    /// The earliest snapshot of the checks that need tombstones. `last`: the last snapshot of the
+    /// transaction, for which all later numbers stand.
+    pub(crate) fn since(&self, last: u64) -> Option<u64> {
+        let (earliest, latest) = self.0?;
+        (earliest < latest.min(last)).then_some(earliest)
     }
 }

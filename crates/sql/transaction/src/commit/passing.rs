@@ -187,18 +187,14 @@ impl Commit {
     }
 
     /// The layers whose folds its validation must disregard, and the undo layers whose commits it
-    /// must find. The oldest first.
+    /// must find. The oldest comes first, but the committed ones come last, so that they decide: a
+    /// layer may have taken its keys from the rollback of a newer one.
     pub(super) async fn read_layers(&self) -> SqlResult<Vec<Arc<ReadLayer>>> {
         let (shared, mut read) = (&self.workspace.shared, Vec::new());
         let seen = self.workspace.state().seen.clone();
         let ended = Vec::from_iter(self.ended_undo_layers(&self.workspace.state()).cloned());
         for (layer, from) in seen {
-            let is_read = match layer.undo_lease {
-                None => !self.horizon.is_validated(),
-                // The comparison of absent keys passes a rollback at less cost, where it applies.
-                Some(_) => self.needs_tombstones(),
-            };
-            if !self.footprint.meets(&layer) || !(is_read || ended.contains(&layer)) {
+            if !self.footprint.meets(&layer) {
                 continue;
             }
             let since = from.max(self.earliest_snapshot());
@@ -206,10 +202,14 @@ impl Commit {
                 true => self.committed_at(&layer, since).await?,
                 false => None,
             };
-            let at = match committed_at {
-                Some(commit) => commit - 1,
-                None if is_read => self.horizon.of_range(since).max(since),
-                None => continue,
+            let at = match (committed_at, layer.undo_lease, self.tombstones_since()) {
+                (Some(commit), ..) => commit - 1,
+                (None, None, _) if !self.horizon.is_validated() => since,
+                // For other read sets, the comparison of absent keys passes a rollback at less cost.
+                (None, Some(_), Some(checked)) if !layer.is_open(&*self.snapshot.txn).await? => {
+                    self.horizon.of_range(checked).max(since)
+                }
+                _ => continue,
             };
             let snapshot = Snapshot::at(shared, at).await?;
             if snapshot.layers.contains(&layer) {
@@ -223,6 +223,7 @@ impl Commit {
                 }));
             }
         }
+        read.sort_by_key(|layer| layer.committed_at.is_some());
         Ok(read)
     }
 }

@@ -173,7 +173,7 @@ impl Horizon {
 struct Batch {
     items: Vec<(u64, Checked)>,
     bytes: usize,
-    /// The oldest first.
+    /// See [`Commit::read_layers`].
     read_layers: Vec<Arc<ReadLayer>>,
     /// Set while all its ranges come from the read set of this workspace.
     reader: Option<Arc<Workspace>>,
@@ -361,10 +361,9 @@ impl Commit {
         writes.chain(checks).fold(self.horizon.last, u64::min)
     }
 
-    /// Whether a row that came and went must fail its checks.
-    pub(super) fn needs_tombstones(&self) -> bool {
-        let state = self.workspace.state();
-        state.checks.backdated.needs_tombstones(self.horizon.last)
+    /// The earliest snapshot of the checks that a row must fail even if it came and went.
+    pub(super) fn tombstones_since(&self) -> Option<u64> {
+        self.workspace.state().checks.backdated.since(self.horizon.last)
     }
 
     /// Asks storage whether one of its keys has changed up to the snapshot of the next attempt.
@@ -427,7 +426,7 @@ impl Commit {
             }
         }
         let mut of_writes = None;
-        if self.needs_tombstones() && batch.comparison.is_some() {
+        if self.tombstones_since().is_some() && batch.comparison.is_some() {
             batch.ask(storage).await?;
             of_writes = batch.comparison.take();
         }

@@ -68,8 +68,8 @@ impl Staging {
         }
     }
 
-    /// Starts the commit of a chunk when it is due. `commit` returns its snapshot. Only its `bytes`
-    /// count for the pause, unlike in a fold, because a client waits for it.
+    /// Starts the commit of a chunk when it is due. `commit` returns its snapshot. The pause depends on
+    /// its `bytes` alone: counted by keys, narrow rows would keep their client waiting for no gain.
     pub(crate) async fn start(
         &mut self,
         bytes: usize,

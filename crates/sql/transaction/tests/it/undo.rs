@@ -18,7 +18,7 @@ use tokio::task::yield_now;
 use crate::layers::{lost_on, small, sum};
 use crate::passing::{even_rows, is_listed};
 use crate::store::{Fault, TestStore};
-use crate::{begin, cluster, number, process, row, values};
+use crate::{begin, cluster, fill, number, process, row, values};
 
 const ROWS: u16 = 20;
 
@@ -314,11 +314,13 @@ async fn a_range_that_needs_tombstones_passes_only_those_of_a_rollback() {
             let (store, transactions) = current_cluster();
             let txn = even_rows(&store, ROWS).await;
             let mut load = commit(&txn);
+            fill_until(&store, &mut load, 1).await;
+            let holder = small(&transactions, 99).await;
             fill_until(&store, &mut load, ROWS).await;
             drop(load);
             end_leases(&store, &transactions).await;
-            let holder = small(&transactions, 99).await;
-            let first = holder.first_snapshot();
+            holder.refresh(0).await.unwrap();
+            let first = holder.snapshot().unwrap();
             holder.check_span_since((row(7, 0), row(7, 50)), first);
             holder.note_reads_after(first);
             if let Some(id) = came_and_went {
@@ -339,6 +341,30 @@ async fn a_range_that_needs_tombstones_passes_only_those_of_a_rollback() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rollback_of_a_newer_layer_does_not_hide_the_commit_of_its_keys() {
+    let (store, transactions) = current_cluster();
+    let older = even_rows(&store, ROWS).await;
+    let mut load = commit(&older);
+    fill_until(&store, &mut load, 1).await;
+    let (filled, last) = (stored_rows(&store) as u16, 2 * (ROWS - 1));
+    let newer = begin(&process(&store, &TempSpace::in_memory(u64::MAX))).await;
+    fill(&*newer, 7, last..last + ROWS, 1).await;
+    let mut cancelled = commit(&newer);
+    fill_until(&store, &mut cancelled, filled + ROWS).await;
+    drop(cancelled);
+    let writer = small(&transactions, 99).await;
+    writer.note_reads_after(writer.first_snapshot());
+    newer.rollback().await;
+    transactions.fold_layers().await.unwrap();
+    assert_eq!(stored_rows(&store), usize::from(filled));
+    fill_until(&store, &mut load, ROWS).await;
+    writer.refresh(0).await.unwrap();
+    writer.put(row(7, last), number(100)).await.unwrap();
+    load.await.unwrap();
+    assert_eq!(lost_on(commit(&writer).await), Some(row(7, last)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,9 +14,9 @@
 //! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
 //! | a schema change in such a mode | the version key | the same, if it has read the table |
 //!
-//! So whichever of two such transactions commits second has a conflict, unless none of its snapshots
-//! has had the rows of the first (R29b). A schema change that has not read its table has the same
-//! effect before and after a writer. Checking the rows would only let it starve on a busy table.
+//! So whichever of two such transactions commits second has a conflict, unless it has never seen
+//! the rows of the first, which are gone (R29b). A schema change that has not read its table has
+//! the same effect before and after a writer. Checking the rows would only let it starve.
 //! Compatible transactions may conflict too: see `compatible`.
 
 use std::collections::{BTreeMap, BTreeSet};

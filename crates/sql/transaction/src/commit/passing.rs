@@ -205,7 +205,7 @@ impl Commit {
             let at = match (committed_at, layer.undo_lease, self.tombstones_since()) {
                 (Some(commit), ..) => commit - 1,
                 (None, None, _) if !self.horizon.is_validated() => since,
-                // For other read sets, the comparison of absent keys passes a rollback at less cost.
+                // For other read sets, the comparison of absent keys passes a rollback faster.
                 (None, Some(_), Some(checked)) if !layer.is_open(&*self.snapshot.txn).await? => {
                     self.horizon.of_range(checked).max(since)
                 }

@@ -24,9 +24,9 @@ use crate::{Workspace, successor};
 const COMPARED_KEYS: usize = 1_000;
 
 impl Commit {
-    /// Whether a key that was absent and is absent now counts as unchanged. That holds for sessions,
-    /// and for their chunks from the first snapshot. It does not hold for an index build, which relies
-    /// on the tombstones of entries that it has yet to write.
+    /// Whether a key that was absent and is absent now counts as unchanged. That holds for
+    /// sessions, and for their chunks from the first snapshot. It does not hold for an index build,
+    /// which relies on the tombstones of entries that it has yet to write.
     pub(super) fn passes_absent_keys(&self) -> bool {
         (self.horizon.catalog.is_some() || self.partitioned.fills.is_some_and(|it| it.is_from_first_snapshot))
             && Feature::UndoLayers.is_enabled(&*self.snapshot.txn)

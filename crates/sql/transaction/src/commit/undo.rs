@@ -120,8 +120,8 @@ struct Filling {
 #[derive(Clone, Copy)]
 pub(crate) struct Fills {
     pub(super) layer: u32,
-    /// All values of the chunk were written in the first snapshot, which lacks their keys. Otherwise
-    /// one may update a newer row, whose deletion only its tombstone shows.
+    /// All values of the chunk were written in the first snapshot, which lacks their keys.
+    /// Otherwise one may update a newer row, whose deletion only its tombstone shows.
     pub(super) is_from_first_snapshot: bool,
 }
 

@@ -301,8 +301,8 @@ impl Workspace {
         staging.finish().await
     }
 
-    /// A chunk and its bytes. It has no deletions, because the store has no key of a target that was
-    /// free.
+    /// A chunk and its bytes. It has no deletions, because the store has no key of a target that
+    /// was free.
     async fn next_chunk(&self, writes: &mut Writes) -> SqlResult<Option<(Vec<Write>, usize)>> {
         let (mut chunk, mut bytes) = (Vec::new(), 0);
         while chunk.len() < self.shared.resources.thresholds.chunk_keys()

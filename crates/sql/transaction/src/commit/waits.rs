@@ -284,8 +284,8 @@ impl Commit {
     /// Waits for the other commits that write these fences, in a mode that holds up nobody else.
     /// Shorter ones could otherwise revoke its announcement until it validates behind its fences.
     /// A schema change takes turns too, because its table might otherwise never be without a layer.
-    /// The fences of `leases` get no turns: a turn outlasts the lock on its fence, so the next attempt
-    /// would lock the fences out of order.
+    /// The fences of `leases` get no turns: a turn outlasts the lock on its fence, so the next
+    /// attempt would lock the fences out of order.
     async fn take_turns(&mut self, fences: &[Lock], leases: &[u32]) -> SqlResult<()> {
         let needs_turn = |fence: &&Lock| {
             keys::storage(&fence.key.0).is_some_and(|storage| {

@@ -68,8 +68,8 @@ impl Staging {
         }
     }
 
-    /// Starts the commit of a chunk when it is due. `commit` returns its snapshot. The pause depends on
-    /// its `bytes` alone: counted by keys, narrow rows would keep their client waiting for no gain.
+    /// Starts the commit of a chunk when it is due. `commit` returns its snapshot. The pause
+    /// depends on its `bytes` alone: counted by keys, narrow rows would delay their client in vain.
     pub(crate) async fn start(
         &mut self,
         bytes: usize,

@@ -267,6 +267,8 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::UndoAbsent => "R29b: an undo layer hides a row that exists",
         Rule::UndoAbandoned => "R29b: a transaction commits although a block of its undo layer is folded",
         Rule::UndoCommitted => "R29b: a commit passes a row that an undo layer had hidden from it",
+        Rule::PartitionBound => "R36a: a writer misses that its default partition has lost values",
+        Rule::PartitionReference => "R36a: a partition gives up a row that a foreign key needs",
         Rule::StagedMarker => "SQL: a layer stays announced after a change of a row that it shares",
         Rule::MarkedIndexId => "R29a: an index takes an id that has the entries of a failed commit",
         Rule::FoldTime => "SQL: a write after the fold of its key is taken for the fold",

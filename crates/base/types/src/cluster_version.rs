@@ -58,8 +58,10 @@ impl ClusterVersion {
     pub const SHARED_LAYERS: Self = Self(17);
     /// SQL nodes know undo layers, so large inserts are journaled once.
     pub const UNDO_LAYERS: Self = Self(18);
+    /// SQL nodes know partitioned tables.
+    pub const PARTITIONS: Self = Self(19);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::UNDO_LAYERS;
+    pub const SUPPORTED: Self = Self::PARTITIONS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -290,6 +290,10 @@ pub enum Rule {
     UndoAbandoned,
     /// R29b: a key that an undo layer has hidden conflicts with the commit of that layer.
     UndoCommitted,
+    /// R36a: a partition whose constraint narrows gets a new version.
+    PartitionBound,
+    /// R36a: a foreign key that refers to a partitioned table also refers to its partitions.
+    PartitionReference,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
     /// R29a: no index takes an id whose entries are marked as garbage.
@@ -374,7 +378,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 165] = [
+    pub const ALL: [Self; 167] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -500,6 +504,8 @@ impl Rule {
         Self::UndoAbsent,
         Self::UndoAbandoned,
         Self::UndoCommitted,
+        Self::PartitionBound,
+        Self::PartitionReference,
         Self::FoldTime,
         Self::MarkedIndexId,
         Self::ReadHorizon,
@@ -670,6 +676,8 @@ impl Rule {
             Self::UndoAbsent => "undo-absent",
             Self::UndoAbandoned => "undo-abandoned",
             Self::UndoCommitted => "undo-committed",
+            Self::PartitionBound => "partition-bound",
+            Self::PartitionReference => "partition-reference",
             Self::FoldTime => "fold-time",
             Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",

@@ -70,6 +70,8 @@ pub enum Feature {
     SharedLayers,
     /// A large insert goes to its place beneath an undo layer.
     UndoLayers,
+    /// PARTITION BY.
+    Partitions,
 }
 
 impl Feature {
@@ -102,6 +104,7 @@ impl Feature {
             Self::RowIdentity => ClusterVersion::ROW_IDENTITY,
             Self::SharedLayers => ClusterVersion::SHARED_LAYERS,
             Self::UndoLayers => ClusterVersion::UNDO_LAYERS,
+            Self::Partitions => ClusterVersion::PARTITIONS,
         }
     }
 

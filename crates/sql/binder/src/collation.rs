@@ -205,6 +205,15 @@ impl Binder<'_> {
         (ty.is_collatable() && !collation.is_bytewise()).then_some(collation)
     }
 
+    /// The collation that orders a key of a table, unless its bytes do. `own`: that of its COLLATE.
+    pub fn key_collation(&self, key: &Expr, own: Option<&str>) -> SqlResult<Option<Collation>> {
+        let own = match own {
+            Some(name) => Collation::named(name),
+            None => self.collation_of(key)?,
+        };
+        Ok(self.linguistic(key.ty.oid, own))
+    }
+
     /// What to sort by, so that a value is ordered under its collation.
     pub(crate) fn collated_key(&mut self, value: Expr) -> SqlResult<Expr> {
         if let Derivation::Indeterminate(a, b) = self.properties(&value).collation {

@@ -1,6 +1,7 @@
 //! References to columns, to whole rows and to system columns.
 
 use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::{self, ExprKind, Location};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -9,6 +10,17 @@ use crate::Binder;
 use crate::expr::{is_null, null_when, oid_constant};
 use crate::resolve::Resolved;
 use crate::scope::Range;
+
+/// `tableoid` of a row of a partitioned table, from its locator.
+static PARTITION_OID: Descriptor = Descriptor::catalog("tableoid", &[Oid::BYTEA], Oid::OID, |env, args| {
+    Ok(match args {
+        [Datum::Bytea(locator)] => env
+            .catalog
+            .located(locator)
+            .map_or(Datum::Null, |leaf| Datum::Oid(leaf.oid)),
+        _ => Datum::Null,
+    })
+});
 
 impl Binder<'_> {
     pub(crate) fn column_reference(&mut self, parts: &[String], location: Location) -> SqlResult<Expr> {
@@ -119,6 +131,11 @@ impl Binder<'_> {
             return Ok(Expr::new(Kind::Case(cases, Box::new(xid(0))), Oid::XID));
         }
         match (name, range.relation) {
+            ("tableoid", Some(relation))
+                if self.catalog.table(relation).is_some_and(|it| it.is_partitioned()) =>
+            {
+                Ok(Expr::call(&PARTITION_OID, range.key.clone(), Oid::OID))
+            }
             ("tableoid", Some(relation)) => Ok(self.unless_missing(range, oid_constant(relation))),
             ("ctid", _) if !range.key.is_empty() => Ok(self.ctid_of(range)),
             _ => Err(SqlError::unsupported(format!("the system column {name}"))

@@ -77,14 +77,16 @@ impl Binder<'_> {
                 self.mention_from_item(item, &joined.scope);
                 return Ok(joined);
             }
-            // No table inherits from another, so ONLY leaves none out.
             ast::FromItem::Table {
-                relation: ast::Relation { name, only: _ },
+                relation: ast::Relation { name, only },
                 alias,
                 sample,
             } => {
                 let mut leaf =
                     self.relation(name, alias.as_ref().map_or(&name.name, |alias| &alias.name.value))?;
+                if *only {
+                    leaf.plan = self.without_partitions(leaf.plan, leaf.range.relation);
+                }
                 if let Some(sample) = sample {
                     leaf.plan = self.sampled(leaf.plan, &leaf.range, sample, name.location)?;
                 }
@@ -120,6 +122,16 @@ impl Binder<'_> {
         let result = work(self);
         self.level.is_lateral = around;
         result
+    }
+
+    /// ONLY. A partitioned table has no rows of its own, and no other has descendants.
+    pub(crate) fn without_partitions(&self, rows: Plan, relation: Option<Oid>) -> Plan {
+        let table = relation.and_then(|oid| self.catalog.table(oid));
+        rows.filter(
+            table
+                .filter(|table| table.is_partitioned())
+                .map(|_| Expr::boolean(false)),
+        )
     }
 
     /// A query as an item of FROM.

@@ -24,10 +24,9 @@ use target::{Command, Target};
 
 impl Binder<'_> {
     pub(crate) fn update(&mut self, update: &ast::Update) -> SqlResult<Query> {
-        // No table inherits from another, so ONLY leaves none out.
         let ast::Update {
             with,
-            table: ast::Relation { name, only: _ },
+            table: ast::Relation { name, only },
             alias,
             assignments,
             from,
@@ -37,7 +36,7 @@ impl Binder<'_> {
         self.in_level(|binder| {
             let ctes = binder.with_clause(with.as_ref())?;
             let target = binder.target(name, alias.as_ref(), Command::Update)?;
-            let (input, old) = binder.affected_rows(&target, from, filter.as_ref())?;
+            let (input, old) = binder.affected_rows((&target, *only), from, filter.as_ref())?;
             let values = binder.assignments(assignments, &target, &old)?;
             let assigned = values.whole_columns();
             let operation = Operation::Update { old, set: values.set };
@@ -53,10 +52,9 @@ impl Binder<'_> {
     }
 
     pub(crate) fn delete(&mut self, delete: &ast::Delete) -> SqlResult<Query> {
-        // No table inherits from another, so ONLY leaves none out.
         let ast::Delete {
             with,
-            table: ast::Relation { name, only: _ },
+            table: ast::Relation { name, only },
             alias,
             using,
             filter,
@@ -65,7 +63,7 @@ impl Binder<'_> {
         self.in_level(|binder| {
             let ctes = binder.with_clause(with.as_ref())?;
             let target = binder.target(name, alias.as_ref(), Command::Delete)?;
-            let (input, old) = binder.affected_rows(&target, using, filter.as_ref())?;
+            let (input, old) = binder.affected_rows((&target, *only), using, filter.as_ref())?;
             let query =
                 binder.modification(&target, input, Operation::Delete { old }, Vec::new(), returning)?;
             Ok(with_ctes(ctes, query))
@@ -75,7 +73,7 @@ impl Binder<'_> {
     /// The rows to change, joined with the other tables, and the columns of the target's table.
     fn affected_rows(
         &mut self,
-        target: &Target,
+        (target, only): (&Target, bool),
         from: &[ast::FromItem],
         filter: Option<&ast::Expr>,
     ) -> SqlResult<(Plan, Vec<ColumnId>)> {
@@ -105,6 +103,9 @@ impl Binder<'_> {
         self.level.scope.set_visibility(Visibility::Target);
         if let (Some(others), _) = self.bind_from(from)? {
             plan = plan.join(JoinKind::Inner, others, None);
+        }
+        if only && target.views.is_empty() {
+            plan = self.without_partitions(plan, Some(target.table.oid));
         }
         Ok((plan.filter(self.where_clause(filter)?), ids))
     }

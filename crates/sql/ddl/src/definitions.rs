@@ -285,6 +285,8 @@ impl Rewriter<'_> {
         let columns = match &mut new {
             Object::Table(table) => {
                 let checks = table.checks.iter_mut().map(|check| &mut check.condition);
+                let parts = table.partition_key.iter_mut().flat_map(|key| &mut key.parts);
+                let of_key = parts.filter_map(|part| part.key.expression.as_mut());
                 let of_indexes = table.indexes.iter_mut().flat_map(|index| {
                     index
                         .columns
@@ -294,6 +296,7 @@ impl Rewriter<'_> {
                 });
                 checks
                     .chain(of_indexes)
+                    .chain(of_key)
                     .for_each(|text| rewrite(text, old.as_table(), None));
                 &mut table.columns
             }

@@ -2,6 +2,8 @@
 
 mod cascade;
 
+use std::collections::BTreeSet;
+
 use meridian_sql_binder::deparse::format_type;
 use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table, TypeDefinition, keys};
 use meridian_sql_parser::ast::{self, ObjectKind, QualifiedName};
@@ -39,6 +41,17 @@ impl Ddl<'_> {
             }
         }
         if *concurrently && let [Target::Index(oid)] = targets[..] {
+            self.refuse_inherited(&targets)?;
+            if let Some((_, index)) = self
+                .catalog
+                .index(oid)
+                .filter(|(table, _)| table.is_partitioned())
+            {
+                return Err(SqlError::no_feature(format!(
+                    "cannot drop partitioned index \"{}\" concurrently",
+                    index.name
+                )));
+            }
             // This refuses an index on which something depends.
             Cascade::of(&self.env(), &targets)?.report(false)?;
             if self.retire_index(oid).await? {
@@ -115,6 +128,7 @@ impl Ddl<'_> {
     /// Drops the targets with what belongs to them. Without CASCADE, nothing else may depend on
     /// them.
     pub(super) async fn drop_all(&mut self, targets: &[Target], cascade: bool) -> SqlResult<()> {
+        self.refuse_inherited(targets)?;
         let env = self.env();
         let found = Cascade::of(&env, targets)?;
         if let Some(notice) = found.report(cascade)? {
@@ -122,6 +136,13 @@ impl Ddl<'_> {
         }
         for target in found.in_order() {
             self.drop_one(target).await?;
+        }
+        let dropped = found.in_order().filter_map(|target| match target {
+            Target::Object(oid) => env.catalog.table(oid)?.parent(),
+            _ => None,
+        });
+        for parent in BTreeSet::from_iter(dropped) {
+            self.revise(parent).await?;
         }
         Ok(())
     }

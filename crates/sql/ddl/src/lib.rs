@@ -246,7 +246,7 @@ impl<'a> Ddl<'a> {
             ast::Ddl::CreateIndex(create) => self.create_index(create).await,
             ast::Ddl::CreateView(create) => self.create_view(create).await,
             ast::Ddl::CreateTrigger(create) => self.create_trigger(create).await,
-            ast::Ddl::RenameTrigger { trigger, to } => self.rename_trigger(trigger, &to.value),
+            ast::Ddl::RenameTrigger { trigger, to } => self.rename_trigger(trigger, &to.value).await,
             ast::Ddl::DropTrigger {
                 trigger,
                 if_exists,

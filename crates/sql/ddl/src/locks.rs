@@ -12,7 +12,7 @@ use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode::{
     self, AccessExclusive, AccessShare, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
-use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object, is_defined_alike};
+use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object, Table, is_defined_alike};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, CommentTarget, ConstraintKind, ObjectKind, TableAction};
 use meridian_sql_types::{Oid, SqlResult};
@@ -80,6 +80,14 @@ impl Ddl<'_> {
             for key in &table.foreign_keys {
                 if key_in(&self.before, table.oid, key).is_none() {
                     need((key.to, for_version));
+                    let below = self
+                        .before
+                        .table(key.to)
+                        .map(|parent| self.before.descendants(parent));
+                    below
+                        .into_iter()
+                        .flatten()
+                        .for_each(|partition| need((partition.oid, for_version)));
                 }
             }
         }
@@ -202,7 +210,9 @@ impl Ddl<'_> {
             }
             ast::Ddl::AlterTable(alter) => alter.actions.iter().all(|action| mode_of_action(action) < Share),
             ast::Ddl::AlterObject(alter) => matches!(alter.kind, ObjectKind::Index | ObjectKind::Table),
-            ast::Ddl::Comment(_) | ast::Ddl::Grant(_) | ast::Ddl::Policy(_) => true,
+            ast::Ddl::Comment(_) | ast::Ddl::CreateTable(_) | ast::Ddl::Grant(_) | ast::Ddl::Policy(_) => {
+                true
+            }
             _ => false,
         };
         may_spare && old.is_written_like(new)
@@ -257,6 +267,11 @@ impl Ddl<'_> {
             }
             ast::Ddl::CreateIndex(create) => (&create.table.name, for_index(create.concurrently)),
             ast::Ddl::CreateTrigger(create) => (&create.table, ShareRowExclusive),
+            // PostgreSQL's ACCESS EXCLUSIVE would stop the readers and writers of the other partitions.
+            ast::Ddl::CreateTable(ast::CreateTable {
+                partition_of: Some(of),
+                ..
+            }) => (&of.name, ShareUpdateExclusive),
             ast::Ddl::Reindex(reindex) => {
                 let (is_concurrent, _) = self.reindex_options(&reindex.options)?;
                 // A system table is no target.
@@ -321,6 +336,8 @@ fn mode_of_action(action: &TableAction) -> LockMode {
                 ColumnAction::SetStatistics(_) | ColumnAction::SetParameters(_) | ColumnAction::ResetParameters(_),
         }
         | TableAction::ValidateConstraint(_)
+        | TableAction::AttachPartition(_)
+        | TableAction::DetachPartition(_, ast::DetachMode::Concurrently)
         | TableAction::ClusterOn(_) => ShareUpdateExclusive,
         TableAction::AddConstraint(added) if matches!(added.kind, ConstraintKind::ForeignKey(_)) => {
             ShareRowExclusive
@@ -338,6 +355,7 @@ fn is_replaced(old: &Object, new: &Object) -> bool {
         || old.name() != new.name()
         || old.schema() != new.schema()
         || old.owner() != new.owner()
+        || old.as_table().map(Table::parent) != new.as_table().map(Table::parent)
         || old.columns().map(shape).ne(new.columns().map(shape))
 }
 

@@ -23,6 +23,7 @@ mod like;
 mod materialized;
 mod names;
 mod parameters;
+mod partitions;
 mod reindex;
 mod remove;
 mod retype;

@@ -63,6 +63,7 @@ impl Ddl<'_> {
             enabled: Enabled::Origin,
             constraint: None,
             comment: None,
+            inherited_from: None,
         };
         clauses::check_kind(&trigger, &table, when.is_some(), !columns.is_empty())?;
         for transition in referencing {
@@ -74,6 +75,13 @@ impl Ddl<'_> {
         trigger.function = self.trigger_function(function)?;
         match table.triggers.iter().find(|old| old.name == trigger.name) {
             None => trigger.oid = self.oid().await?,
+            Some(old) if *or_replace && old.inherited_from.is_some() => {
+                return Err(duplicate_trigger(
+                    &trigger.name,
+                    &table.name,
+                    "is an internal or a child trigger",
+                ));
+            }
             Some(old) if *or_replace && old.constraint.is_none() => {
                 (trigger.oid, trigger.comment) = (old.oid, old.comment.clone());
             }
@@ -91,13 +99,25 @@ impl Ddl<'_> {
             require_unused_constraint(&table, &trigger.name)?;
             trigger.constraint = Some(self.trigger_constraint(&trigger.name, constraint)?);
         }
+        let oid = trigger.oid;
+        // Partitions have copies only of row triggers.
+        if !trigger.is_for_rows && table.triggers.iter().any(|old| old.oid == oid && old.is_for_rows) {
+            self.drop_all(&[Target::Trigger(table.oid, oid)], false).await?;
+        }
         self.change(table.oid, |relation| {
             relation.change_triggers(|all| {
-                all.retain(|old| old.oid != trigger.oid);
+                all.retain(|old| old.oid != oid);
                 all.push(trigger);
             })
         });
-        Ok(())
+        self.pass_trigger_down((table.oid, oid)).await
+    }
+
+    async fn pass_trigger_down(&mut self, (relation, oid): (Oid, Oid)) -> SqlResult<()> {
+        match self.catalog.table(relation).is_some_and(Table::is_partitioned) {
+            true => Box::pin(self.pass_part_down(relation, oid)).await,
+            false => Ok(()),
+        }
     }
 
     /// The table, or what stands for the view, to which the user may add a trigger.
@@ -200,18 +220,30 @@ impl Ddl<'_> {
         });
     }
 
-    pub(super) fn rename_trigger(&mut self, trigger: &TriggerName, to: &str) -> SqlResult<()> {
+    pub(super) async fn rename_trigger(&mut self, trigger: &TriggerName, to: &str) -> SqlResult<()> {
         self.owned_oid(&trigger.table)?;
         let (relation, oid) = self.owned_trigger(trigger)?;
         let all = self
             .catalog
             .object(relation)
             .map_or(&[][..], |found| Object::triggers(found));
+        if all
+            .iter()
+            .any(|own| own.oid == oid && own.inherited_from.is_some())
+        {
+            let what = format!(
+                "cannot rename trigger \"{}\" on table \"{}\"",
+                trigger.name.value, trigger.table.name
+            );
+            return Err(
+                SqlError::no_feature(what).hint("Rename the trigger on the partitioned table instead.")
+            );
+        }
         if all.iter().any(|other| other.name == to && other.oid != oid) {
             return Err(duplicate_trigger(to, &trigger.table.name, "already exists"));
         }
         self.change_trigger((relation, oid), |trigger| to.clone_into(&mut trigger.name));
-        Ok(())
+        self.pass_trigger_down((relation, oid)).await
     }
 
     pub(super) fn comment_on_trigger(

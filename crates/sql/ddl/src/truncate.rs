@@ -1,5 +1,7 @@
 //! TRUNCATE. A table gets new storage, and garbage collection removes the old rows.
 
+use std::collections::BTreeSet;
+
 use meridian_sql_ir::catalog::{Event, FIRST_OID, Object, Table, Timing};
 use meridian_sql_ir::events::{Published, truncate_record};
 use meridian_sql_ir::privileges::Privilege;
@@ -16,9 +18,8 @@ impl Ddl<'_> {
             cascade,
             is_on_commit,
         } = truncate;
-        let mut tables: Vec<Table> = Vec::new();
-        // ONLY leaves out child tables, and there is no inheritance.
-        for ast::Relation { name, only: _ } in names {
+        let (mut tables, mut seen) = (Vec::<Table>::new(), BTreeSet::new());
+        for ast::Relation { name, only } in names {
             let oid = self.relation_named(name)?;
             self.require_kind(oid, &name.name, ObjectKind::Table)?;
             if oid.0 < FIRST_OID {
@@ -27,9 +28,16 @@ impl Ddl<'_> {
             if !is_on_commit {
                 self.require(oid, Privilege::Truncate)?;
             }
-            if tables.iter().all(|known| known.oid != oid) {
-                tables.push((*self.binder().table(name)?).clone());
+            let table = self.binder().table(name)?;
+            if *only && table.is_partitioned() {
+                return Err(
+                    SqlError::wrong_object("cannot truncate only a partitioned table").hint(
+                        "Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly.",
+                    ),
+                );
             }
+            let tree = [&*table].into_iter().chain(self.catalog.descendants(&table));
+            tables.extend(tree.filter(|table| seen.insert(table.oid)).cloned());
         }
         self.add_referring_tables(&mut tables, *cascade)?;
         let mut sequences = Vec::new();
@@ -46,7 +54,7 @@ impl Ddl<'_> {
         let triggered: Vec<Oid> = triggered.map(|table| table.oid).collect();
         self.fire_truncate(&triggered, Timing::Before).await?;
         let mut published = Vec::new();
-        for mut table in tables {
+        for mut table in tables.into_iter().filter(|table| !table.is_partitioned()) {
             published.extend(Published::of(&self.catalog, &table)?);
             self.discard(table.storage).await?;
             table.storage = self.oid().await?.0;
@@ -78,7 +86,7 @@ impl Ddl<'_> {
         let catalog = self.before.clone();
         let mut next = 0;
         while let Some((oid, name)) = tables.get(next).map(|table| (table.oid, table.name.clone())) {
-            for (other, _) in catalog.references_to(oid) {
+            for (other, key) in catalog.references_to(oid) {
                 if tables.iter().any(|known| known.oid == other.oid) {
                     continue;
                 }
@@ -91,7 +99,9 @@ impl Ddl<'_> {
                             other.name
                         )));
                 }
-                self.require(other.oid, Privilege::Truncate)?;
+                if key.inherited_from.is_none() {
+                    self.require(other.oid, Privilege::Truncate)?;
+                }
                 self.notice(SqlError::new(
                     "00000",
                     format!("truncate cascades to table \"{}\"", other.name),

@@ -104,6 +104,9 @@ impl Writer<'_> {
         let (Plan::Scan(scan), Some(column)) = (&modify.input, self.table.columns.get(position)) else {
             return false;
         };
+        if self.partitions.is_some() {
+            return false;
+        }
         let indexed = self
             .rules
             .indexes

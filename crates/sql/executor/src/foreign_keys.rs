@@ -87,6 +87,24 @@ pub(super) fn positions(table: &Table, ids: &[u32]) -> Vec<usize> {
     ids.iter().filter_map(|id| table.position(*id)).collect()
 }
 
+/// The table to which a foreign key refers, and the positions of its columns in a table that is
+/// that one or one of its descendants.
+pub(super) fn referenced_in<'a>(
+    table: &'a Table,
+    key: &ForeignKey,
+    catalog: &'a Catalog,
+) -> (&'a Table, Vec<usize>) {
+    let named = catalog
+        .table(key.to)
+        .filter(|_| key.to != table.oid)
+        .unwrap_or(table);
+    let ids = key.to_columns.iter();
+    (
+        named,
+        ids.filter_map(|id| table.position_like(named, *id)).collect(),
+    )
+}
+
 pub(super) fn values(row: &Row, positions: &[usize]) -> Row {
     positions
         .iter()

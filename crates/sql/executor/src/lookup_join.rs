@@ -1,6 +1,8 @@
 //! Lookup joins (batched index nested loops): find the right rows through an index, for many left
 //! rows in one request.
 
+mod partitions;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use meridian_sql_types::{Datum, SqlResult};
 
 use crate::batches::Batch;
 use crate::eval::{is_plain, passes};
+use crate::partitions::LeafScan;
 use crate::prefetch::spans_for_each;
 use crate::scan::{Span, merged};
 use crate::{ExecutionContext, Output, pace};
@@ -44,7 +47,7 @@ pub(crate) struct NestedLoop<'a> {
 /// The right rows of a chunk, in the order of the keys of their index entries.
 struct Found {
     rows: Vec<(Bytes, Row)>,
-    _held: Held,
+    held: Held,
 }
 
 impl ExecutionContext {
@@ -109,6 +112,9 @@ impl<'a> NestedLoop<'a> {
         while let Some(first) = left.first() {
             let chunk = left.get(..self.chunk).unwrap_or(left);
             let done = match scan_of(&lookup.plan).filter(|_| lookup.is_batched && self.chunk > 1) {
+                Some(of) if of.scan.table.is_partitioned() => {
+                    Box::pin(self.batched_in_partitions(of, chunk, out)).await?
+                }
                 Some(scan) => self.batched(scan, chunk, out).await?,
                 None => self.one(&lookup.plan, first, out).await.map(|()| 1)?,
             };
@@ -171,7 +177,9 @@ impl<'a> NestedLoop<'a> {
             let mut bytes = 0;
             for (key, value) in page {
                 decoder.decode(&key, &value, &mut decoded)?;
-                if passes(scan.filter.as_ref(), &decoded, env)? {
+                if passes(scan.filter.as_ref(), &decoded, env)?
+                    && of.leaf.map_or(Ok(true), |leaf| leaf.finish(&mut decoded, env))?
+                {
                     let row = match of.columns {
                         Some(columns) => eval_all(columns, &decoded, env)?,
                         None => decoded.clone(),
@@ -195,7 +203,7 @@ impl<'a> NestedLoop<'a> {
         if let Some(began) = began {
             run.count_loop(of.operator, rows.len(), began);
         }
-        Ok(Some(Found { rows, _held: held }))
+        Ok(Some(Found { rows, held }))
     }
 
     /// Sends the pairs of a left row that meet the conditions. Returns whether there was one.
@@ -268,6 +276,8 @@ struct ScanOf<'p> {
     operator: &'p Plan,
     scan: &'p TableScan,
     columns: Option<&'p [Expr]>,
+    /// Present if the scan is that of a partition.
+    leaf: Option<&'p LeafScan>,
 }
 
 fn scan_of(plan: &Plan) -> Option<ScanOf<'_>> {
@@ -280,6 +290,7 @@ fn scan_of(plan: &Plan) -> Option<ScanOf<'_>> {
             operator,
             scan,
             columns,
+            leaf: None,
         }),
         _ => None,
     }

@@ -45,6 +45,14 @@ struct Merger<'m, 'r> {
 }
 
 impl<'r> Writer<'r> {
+    fn fires_for_rows(&self) -> bool {
+        let mut all = self
+            .leaves()
+            .chain([self])
+            .filter_map(|writer| writer.triggers.as_ref());
+        all.any(|triggers| triggers.fire_for_rows())
+    }
+
     /// Runs MERGE. The rows of `input` begin with the target's row, or with NULLs in its place.
     pub(crate) async fn merge(
         &mut self,
@@ -54,16 +62,14 @@ impl<'r> Writer<'r> {
     ) -> SqlResult<()> {
         let (run, env) = (self.run, Arc::clone(&self.env));
         run.freeze()?;
-        let is_single = self
-            .triggers
-            .as_ref()
-            .is_some_and(|triggers| triggers.fire_for_rows());
+        let is_single = self.fires_for_rows();
+        let is_partitioned = self.table.is_partitioned();
         let mut merger = Merger {
             writer: self,
             results,
             clauses,
             assigned: updated_columns(clauses),
-            keeps_order: run.locking.locks_writes && !is_single,
+            keeps_order: run.locking.locks_writes && !is_single && !is_partitioned,
             affected: KeySet::new(run, &env),
             inserted: Vec::new(),
             updated: Vec::new(),
@@ -74,6 +80,8 @@ impl<'r> Writer<'r> {
         while !is_last {
             let rows;
             (rows, is_last) = chunks.next().await?;
+            merger.writer.open_homes(&rows).await?;
+            let is_single = merger.writer.fires_for_rows();
             for row in rows {
                 merger.take(row).await?;
                 if is_single || merger.held.bytes() >= 2 * CHUNK_BYTES {
@@ -185,12 +193,14 @@ impl<'m> Merger<'m, '_> {
 
     /// Writes first what frees unique keys.
     async fn write(&mut self) -> SqlResult<()> {
-        self.results.count += (self.deleted.len() + self.updated.len()) as u64;
+        self.results.count += self.deleted.len() as u64;
         if !self.deleted.is_empty() {
             self.writer.delete(&std::mem::take(&mut self.deleted)).await?;
         }
         if !self.updated.is_empty() {
-            let changes = std::mem::take(&mut self.updated);
+            let mut changes = std::mem::take(&mut self.updated);
+            self.writer.move_rows(&mut changes).await?;
+            self.results.count += changes.len() as u64;
             self.writer.update(&changes, &self.assigned, false).await?;
         }
         if !self.inserted.is_empty() {

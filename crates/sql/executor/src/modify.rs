@@ -69,6 +69,10 @@ impl ExecutionContext {
             out,
         };
         modifier.writer.is_row_by_row = modify.mode == WriteMode::RowByRow;
+        if modify.table.is_partitioned() {
+            let (events, assigned) = events(&modify.operation);
+            modifier.writer.expect_commands(&events, &assigned);
+        }
         match modify.table.triggers.is_empty() {
             true => modifier.write_all().await?,
             false => boxed(|| modifier.write_with_triggers()).await?,
@@ -95,7 +99,7 @@ impl ExecutionContext {
 
     /// An index-only scan does not show whether its rows have large values.
     fn expect_hidden_large(&self, modify: &Modify) {
-        if reads_only_entries(&modify.input, modify.table.storage) {
+        if !modify.table.is_partitioned() && reads_only_entries(&modify.input, modify.table.storage) {
             self.expect_unread_rows(&modify.table);
         }
     }
@@ -193,7 +197,7 @@ fn may_read(plan: &Plan, storage: u32) -> bool {
     reads |= subplans.any(|subplan| with_stack(|| may_read(&subplan.plan, storage)));
     reads
         || match plan {
-            Plan::Scan(scan) => scan.table.storage == storage,
+            Plan::Scan(scan) => scan.table.storage == storage || scan.table.is_partitioned(),
             Plan::Values(_) | Plan::Function(_) | Plan::Input => false,
             _ => !has_inputs,
         }
@@ -334,7 +338,12 @@ impl Modifier<'_> {
         loop {
             let (rows, is_last) = chunks.next().await?;
             let is_insert = matches!(modify.operation, Operation::Insert(_));
-            if is_first && !is_last && (!is_insert || may_read(&modify.input, modify.table.storage)) {
+            if is_first
+                && !is_last
+                && (!is_insert
+                    || modify.table.is_partitioned()
+                    || may_read(&modify.input, modify.table.storage))
+            {
                 run.freeze()?;
             }
             match &modify.operation {
@@ -374,6 +383,7 @@ impl Modifier<'_> {
             true => correlated_plans(set.iter().map(|(_, value)| value)),
             false => Vec::new(),
         };
+        self.writer.open_homes(&rows).await?;
         let mut targets = self.unwritten(rows, |row| row).await?.into_iter();
         let (mut changes, mut held) = (Vec::with_capacity(targets.len()), run.memory.hold().transient());
         for position in 0.. {
@@ -385,7 +395,7 @@ impl Modifier<'_> {
             }
             let Some(row) = targets.next() else { break };
             // New rows can be much larger than old ones, and a trigger sees the earlier ones.
-            if held.bytes() >= 2 * CHUNK_BYTES || !changes.is_empty() && self.writer.before_rows().is_some() {
+            if held.bytes() >= 2 * CHUNK_BYTES || !changes.is_empty() && self.writer.fires_before_rows() {
                 run.freeze()?;
                 boxed(|| self.replace(std::mem::take(&mut changes), set, false)).await?;
                 held.clear();
@@ -419,6 +429,7 @@ impl Modifier<'_> {
     ) -> SqlResult<()> {
         // A subquery in SET may have started a WITH query that writes these rows.
         let mut changes = self.unwritten(changes, |(old, _)| old).await?;
+        self.writer.move_rows(&mut changes).await?;
         let (width, is_first) = (self.modify.table.columns.len(), self.results.count == 0);
         for (old, new) in &mut changes {
             let others = old.drain(width..).take(self.modify.others);

@@ -1,5 +1,6 @@
 //! Finds the rows that foreign keys refer to.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::LockMode;
 
 use super::ExecutionContext;
@@ -201,8 +202,8 @@ impl ExecutionContext {
     ) -> SqlResult<Vec<bool>> {
         let (mut positions, mut keys) = (Vec::new(), Vec::new());
         for (position, values) in wanted.iter().enumerate() {
-            if let Some(key) = parent_key(parent, key, values)? {
-                positions.push(position);
+            if let Some((table, index, key)) = parent_key(parent, key, values, env)? {
+                positions.push((position, table, index));
                 keys.push(key);
             }
         }
@@ -211,9 +212,8 @@ impl ExecutionContext {
             return Ok(exists);
         }
         let found = self.txn.get(keys.clone(), false).await?;
-        let index = parent.unique_over(&key.to_columns).unwrap_or_default();
         let constraint = key.oid;
-        for ((position, key), value) in positions.into_iter().zip(keys).zip(found) {
+        for (((position, parent, index), key), value) in positions.into_iter().zip(keys).zip(found) {
             exists[position] = self
                 .keep_parent(constraint, parent, index, key, value, env)
                 .await?;
@@ -229,35 +229,40 @@ impl ExecutionContext {
         key: &ForeignKey,
         wanted: &[Row],
         for_update: bool,
-        context: &Context,
+        env: &Env,
     ) -> SqlResult<Option<usize>> {
         let types = KeyTypes::new(child, parent, key);
-        let mut keys = Vec::with_capacity(wanted.len());
+        let (mut keys, mut holders) = (Vec::with_capacity(wanted.len()), BTreeMap::new());
         for (position, wanted) in wanted.iter().enumerate() {
-            match parent_key(parent, key, &types.referenced(wanted, context))? {
-                Some(key) => keys.push(key),
-                None => return Ok(Some(position)),
-            }
+            let Some((table, _, key)) =
+                parent_key(parent, key, &types.referenced(wanted, &env.context), env)?
+            else {
+                return Ok(Some(position));
+            };
+            holders.insert(table.oid, table);
+            keys.push(key);
         }
         if keys.is_empty() {
             return Ok(None);
         }
-        if for_update {
-            self.keep_definition(parent).await?;
+        for table in holders.into_values().filter(|_| for_update) {
+            self.keep_definition(table).await?;
         }
         let found = self.txn.get(keys, for_update).await?;
         Ok(found.iter().position(Option::is_none))
     }
 
     /// Lets the commit fail if others change which rows a foreign key can refer to.
-    pub async fn lock_parents(&self, parent: &Table, key: &ForeignKey) -> SqlResult<()> {
-        let index = parent.unique_over(&key.to_columns);
-        let Some(index) = index.and_then(|position| parent.indexes.get(position)) else {
-            return Ok(());
-        };
-        self.keep_definition(parent).await?;
-        let (start, end) = keys::entries(parent.storage, index.id);
-        self.txn.check_range(start, end).await
+    pub async fn lock_parents(&self, parent: &Table, key: &ForeignKey, env: &Env) -> SqlResult<()> {
+        for table in env.catalog.leaves(parent) {
+            let index = table.unique_over(&table.ids_like(parent, &key.to_columns));
+            if let Some(index) = index.and_then(|position| table.indexes.get(position)) {
+                self.keep_definition(table).await?;
+                let (start, end) = keys::entries(table.storage, index.id);
+                self.txn.check_range(start, end).await?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -294,11 +299,16 @@ fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wa
         let types = types
             .entry(check.id)
             .or_insert_with(|| KeyTypes::new(child, table, foreign));
-        if let Some(key) = parent_key(table, foreign, &types.referenced(&check.values, &env.context))? {
+        if let Some((table, index, key)) = parent_key(
+            table,
+            foreign,
+            &types.referenced(&check.values, &env.context),
+            env,
+        )? {
             let parent = wanted.entry((check.id, key.clone())).or_insert_with(|| Wanted {
                 foreign_key: foreign.oid,
                 table,
-                index: table.unique_over(&foreign.to_columns).unwrap_or_default(),
+                index,
                 key,
                 checks: Vec::new(),
                 place: check.place,
@@ -311,10 +321,30 @@ fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wa
     Ok(wanted.into_values().collect())
 }
 
-/// The key under which the row must be that a foreign key means. `None`: no row can have these
-/// values.
-fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Option<Bytes>> {
-    let position = parent.unique_over(&key.to_columns);
+/// Where the row must be that a foreign key means: its table or partition, the position of the
+/// index, and the key. `None`: no row can have these values.
+fn parent_key<'a>(
+    root: &'a Table,
+    key: &ForeignKey,
+    wanted: &Row,
+    env: &'a Env,
+) -> SqlResult<Option<(&'a Table, usize, Bytes)>> {
+    let (mut parent, mut to_columns) = (root, Cow::from(&key.to_columns));
+    // A unique key has the columns of all partition keys.
+    while let Some(partition_key) = &parent.partition_key {
+        let places = partition_key
+            .parts
+            .iter()
+            .map(|part| to_columns.iter().position(|id| *id == part.key.column));
+        let values: Row = places
+            .map(|at| at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default())
+            .collect();
+        let Some(partition) = env.catalog.partition_for(parent, &values, &env.context)? else {
+            return Ok(None);
+        };
+        (parent, to_columns) = (partition, partition.ids_like(root, &key.to_columns).into());
+    }
+    let position = parent.unique_over(&to_columns);
     let index = position.and_then(|position| Some((position, parent.indexes.get(position)?)));
     let Some((position, index)) = index else {
         let what = format!("no unique index for the foreign key {}", key.name);
@@ -325,7 +355,7 @@ fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Optio
     }
     let mut ordered = Vec::new();
     for part in &index.columns {
-        let at = key.to_columns.iter().position(|id| *id == part.column);
+        let at = to_columns.iter().position(|id| *id == part.column);
         let value = at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default();
         let column = parent.column(part.column);
         let ty = column.map_or(Oid::TEXT.into(), |column| column.ty);
@@ -334,5 +364,5 @@ fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Optio
             None => return Ok(None),
         }
     }
-    Ok(Some(index_key(parent, position, &ordered)))
+    Ok(Some((parent, position, index_key(parent, position, &ordered))))
 }

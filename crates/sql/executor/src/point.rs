@@ -24,6 +24,7 @@ use crate::eval::{is_plain, passes};
 use crate::large::{LARGE_BYTES, loaded_bytes};
 use crate::lookup_join::has_equal_keys;
 use crate::operators::{picks_columns, take_columns};
+use crate::partitions::{LeafScan, Pruner};
 use crate::rows::{has_hidden_key, row_key, row_keys_of};
 use crate::scan::single_keys;
 
@@ -84,6 +85,7 @@ impl PointQuery {
             used: 0,
             unknown: Vec::new(),
             counted: [None; MAX_READS],
+            in_partitions: Vec::new(),
         };
         let rows = evaluation.rows(&self.plan, env)?;
         if !evaluation.unknown.is_empty() {
@@ -91,6 +93,9 @@ impl PointQuery {
         }
         for (scan, searches, found) in evaluation.counted.into_iter().flatten() {
             Reads::of(env).scan(scan, searches.max(1), found, found);
+        }
+        for (leaf, searches, found) in &evaluation.in_partitions {
+            Reads::of(env).scan(&leaf.scan, *searches.max(&1), *found, *found);
         }
         Some(Evaluated::Rows(rows))
     }
@@ -196,7 +201,21 @@ pub(crate) fn is_point(scan: &TableScan) -> bool {
     scan.reads_single_keys() && scan.bounds().all(is_plain)
 }
 
+/// The scan of the only partition that can have the rows, unless that needs the binder.
+fn only_leaf(scan: &TableScan, env: &Env) -> Option<LeafScan> {
+    let remaining = Pruner::new(&scan.table, None)
+        .of_scan(scan, env)
+        .ok()
+        .filter(|_| scan.index > 0)?;
+    let mut leaves = remaining.leaves();
+    let leaf = leaves.next().filter(|_| leaves.next().is_none())?;
+    LeafScan::new(scan, leaf, &env.catalog).ok()
+}
+
 fn keys(scan: &TableScan, env: &Env) -> Option<Vec<Vec<u8>>> {
+    if scan.table.is_partitioned() {
+        return keys(&only_leaf(scan, env)?.scan, env);
+    }
     let keys = single_keys(scan, env).ok()?;
     (scan.range.is_none() && keys.len() <= BATCH).then_some(keys)
 }
@@ -212,12 +231,19 @@ struct Evaluation<'a> {
     unknown: Vec<Bytes>,
     /// Each scan, with how many keys it has looked for, and how many it has found.
     counted: [Option<(&'a TableScan, usize, usize)>; MAX_READS],
+    /// The same for each run of the scan of a partition.
+    in_partitions: Vec<(LeafScan, usize, usize)>,
 }
 
 impl<'a> Evaluation<'a> {
     fn rows(&mut self, plan: &'a Plan, env: &Env) -> Option<Vec<Row>> {
         match plan {
-            Plan::Scan(scan) => self.scan(scan, env),
+            Plan::Scan(scan) if scan.table.is_partitioned() => self.scan_partition(scan, env),
+            Plan::Scan(scan) => {
+                let (rows, searches, found) = self.scan(scan, env)?;
+                self.count(scan, searches, found);
+                Some(rows)
+            }
             Plan::Filter(input, condition) => keep(self.rows(input, env)?, condition, env).ok(),
             Plan::Project(input, exprs) => {
                 let (mut rows, can_move) = (self.rows(input, env)?, picks_columns(exprs));
@@ -257,7 +283,16 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn scan(&mut self, scan: &'a TableScan, env: &Env) -> Option<Vec<Row>> {
+    #[cold]
+    fn scan_partition(&mut self, scan: &TableScan, env: &Env) -> Option<Vec<Row>> {
+        let leaf = only_leaf(scan, env).filter(|leaf| !leaf.has_locator())?;
+        let (rows, searches, found) = self.scan(&leaf.scan, env)?;
+        self.in_partitions.push((leaf, searches, found));
+        Some(rows)
+    }
+
+    /// The rows, how many keys it has looked for, and how many it has found.
+    fn scan(&mut self, scan: &TableScan, env: &Env) -> Option<(Vec<Row>, usize, usize)> {
         let (mut rows, mut decoder) = (Vec::new(), None);
         let first = self.first.take();
         let mut wanted = match first {
@@ -297,11 +332,11 @@ impl<'a> Evaluation<'a> {
             }
             rows.push(row);
         }
-        self.count(scan, searches, rows.len());
-        match &scan.filter {
-            Some(filter) => keep(rows, filter, env).ok(),
-            None => Some(rows),
+        let found = rows.len();
+        if let Some(filter) = &scan.filter {
+            rows = keep(rows, filter, env).ok()?;
         }
+        Some((rows, searches, found))
     }
 
     /// A stored row as a plain one, which is complete unless keys are unknown.

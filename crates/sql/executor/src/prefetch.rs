@@ -123,6 +123,7 @@ fn is_worthwhile(scan: &TableScan) -> bool {
         MAX_LIMITED_ENTRIES
     };
     scan.entries <= max_entries
+        && !scan.table.is_partitioned()
         && scan.union.is_empty()
         && scan.offset.is_none()
         && scan.bounds().any(uses_row)

@@ -163,23 +163,18 @@ impl ExecutionContext {
 
     pub(crate) fn partial_aggregate<'a>(&'a self, partial: &'a PartialAggregate, env: Arc<Env>) -> Rows<'a> {
         let scan = &partial.scan;
+        if scan.table.is_partitioned() {
+            return self.aggregate_partitions(partial, env);
+        }
         self.transaction.locks.note_read(scan.table.storage);
         produce(move |mut out| async move {
-            let mut own = OwnGroups {
-                partial,
-                env: &env,
-                groups: Groups::default(),
-                held: self.memory.hold(),
-            };
             let program = aggregate_program(partial, &env);
             let Some(mut pages) = self.send_program(scan, program, &env, false).await? else {
-                let mut batches = self.scan(scan, env.clone(), false);
-                while let Some(batch) = batches.try_next().await? {
-                    batch.iter().try_for_each(|row| own.add(row))?;
-                    own.send_above(GROUP_BYTES, &mut out).await?;
-                }
-                return own.send_above(0, &mut out).await;
+                return self
+                    .aggregate_here(partial, self.scan(scan, env.clone(), false), &env, &mut out)
+                    .await;
             };
+            let mut own = OwnGroups::new(partial, &env, self.memory.hold());
             let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
             while let Some(page) = pages.next(&env).await? {
                 for output in &page.outputs {
@@ -199,6 +194,22 @@ impl ExecutionContext {
             }
             own.send_above(0, &mut out).await
         })
+    }
+
+    /// Groups the rows of its scan without the help of storage nodes.
+    pub(crate) async fn aggregate_here(
+        &self,
+        partial: &PartialAggregate,
+        mut rows: Rows<'_>,
+        env: &Env,
+        out: &mut Output,
+    ) -> SqlResult<()> {
+        let mut own = OwnGroups::new(partial, env, self.memory.hold());
+        while let Some(batch) = rows.try_next().await? {
+            batch.iter().try_for_each(|row| own.add(row))?;
+            own.send_above(GROUP_BYTES, out).await?;
+        }
+        own.send_above(0, out).await
     }
 
     async fn send_groups(
@@ -273,7 +284,16 @@ struct OwnGroups<'a> {
     held: Held,
 }
 
-impl OwnGroups<'_> {
+impl<'a> OwnGroups<'a> {
+    fn new(partial: &'a PartialAggregate, env: &'a Env, held: Held) -> Self {
+        Self {
+            partial,
+            env,
+            groups: Groups::default(),
+            held,
+        }
+    }
+
     fn add(&mut self, row: &[Datum]) -> SqlResult<()> {
         self.groups
             .add(&self.partial.keys, &self.partial.aggregates, row, self.env)

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Action, Event, ForeignKey, Table, Timing};
+use meridian_sql_ir::catalog::{Action, Catalog, Event, ForeignKey, Table, Timing};
 use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::checks::CHUNK_CHECKS;
-use super::foreign_keys::{CheckKind, PendingCheck, positions, resolve, values};
+use super::foreign_keys::{CheckKind, PendingCheck, positions, referenced_in, resolve, values};
 use super::key_types::{KeyTypes, unpad};
 use super::locks::{LAST_TURN, Place, Places, Step};
 use super::referring::{Search, Source};
@@ -87,6 +87,13 @@ fn kind_of(key: &ForeignKey, is_update: bool) -> Action {
     if is_update { key.on_update } else { key.on_delete }
 }
 
+/// The foreign keys that refer to a table. That of a partitioned table acts for its partitions.
+fn acting_keys(catalog: &Catalog, table: Oid) -> impl Iterator<Item = (&Table, &ForeignKey)> {
+    catalog
+        .references_to(table)
+        .filter(|(_, key)| key.inherited_from.is_none())
+}
+
 /// Whether triggers can tell in which order the ON DELETE actions of these foreign keys run.
 fn shows_order(keys: &[(&Table, &ForeignKey)]) -> bool {
     let acting = || {
@@ -122,7 +129,9 @@ impl Writer<'_> {
     /// Queues what happens to the rows that refer to deleted ones.
     pub(crate) fn children_of_deleted(&mut self, rows: &[Row], places: &Places) -> SqlResult<()> {
         let catalog = self.env.catalog.clone();
-        let mut keys = Vec::from_iter(catalog.references_to(self.table.oid));
+        let is_moving = self.member().is_some_and(|member| member.is_moving);
+        let keys = acting_keys(&catalog, self.table.oid);
+        let mut keys = Vec::from_iter(keys.filter(|(_, key)| !is_moving || key.to == self.table.oid));
         let (is_ordered, mut first) = (shows_order(&keys), 0);
         if is_ordered {
             keys.sort_by_key(|(_, key)| key.oid);
@@ -131,7 +140,7 @@ impl Writer<'_> {
             let is_single = is_ordered && self.actions.single_rows < MAX_SINGLE_ROWS;
             let end = if is_single { first + 1 } else { rows.len() };
             for (child, key) in &keys {
-                let positions = positions(&self.table, &key.to_columns);
+                let (_, positions) = referenced_in(&self.table, key, &catalog);
                 let old = (first..end).map(|at| (places.at(at), values(&rows[at], &positions), Row::new()));
                 self.queue(child, key, false, old)?;
             }
@@ -147,8 +156,8 @@ impl Writer<'_> {
     /// Queues what happens to the rows that refer to updated ones.
     pub(crate) fn children_of_updated(&mut self, changes: &[(Row, Row)], places: &Places) -> SqlResult<()> {
         let catalog = self.env.catalog.clone();
-        for (child, key) in catalog.references_to(self.table.oid) {
-            let positions = positions(&self.table, &key.to_columns);
+        for (child, key) in acting_keys(&catalog, self.table.oid) {
+            let (_, positions) = referenced_in(&self.table, key, &catalog);
             let changed = changes
                 .iter()
                 .enumerate()
@@ -172,8 +181,10 @@ impl Writer<'_> {
         if changed.peek().is_none() || !self.enforces(key) {
             return Ok(());
         }
+        let (table, catalog) = (self.table.clone(), self.env.catalog.clone());
+        let (named, _) = referenced_in(&table, key, &catalog);
         for (place, mut values, new) in changed {
-            unpad(&self.table, key, &mut values);
+            unpad(named, key, &mut values);
             let (kind, id) = (kind_of(key, is_update), (child.oid, key.oid));
             if !matches!(kind, Action::Restrict | Action::NoAction) {
                 let place = [place.to_datum()];
@@ -279,13 +290,14 @@ impl Writer<'_> {
         let mut chunks = run.chunks_of(CHUNK_CHECKS, action.values.rows(), &env);
         let (mut writer, mut view, mut is_last) = (None, None, false);
         let exprs = || rules.conditions().chain(effect.defaults());
-        if !child.triggers.is_empty() || exprs().any(Expr::can_wait) {
+        if child.is_partitioned() || !child.triggers.is_empty() || exprs().any(Expr::can_wait) {
             owner.snapshot = Some(run.frozen_view()?);
         }
-        let triggers = match effect.assigned() {
-            Some(assigned) => Triggers::arm((&table, &rules), &[Event::Update], assigned, &owner),
-            None => Triggers::arm((&table, &rules), &[Event::Delete], &[], &owner),
+        let (events, assigned) = match effect.assigned() {
+            Some(assigned) => ([Event::Update], assigned),
+            None => ([Event::Delete], &[][..]),
         };
+        let triggers = Triggers::arm((&table, &rules), &events, assigned, &owner);
         let is_row_by_row = exprs().any(|expr| env.catalog.calls_observer(expr));
         if is_row_by_row || triggers.as_deref().is_some_and(Triggers::fire_before) {
             // A routine may ask for a lock, which must not overtake those of the earlier actions.
@@ -296,7 +308,10 @@ impl Writer<'_> {
             triggers.begin(run).await?;
         }
         // The search must not meet what routines do to the rows that it has yet to read.
-        if is_row_by_row || triggers.as_deref().is_some_and(Triggers::fire_before_rows) {
+        if is_row_by_row
+            || child.is_partitioned()
+            || triggers.as_deref().is_some_and(Triggers::fire_before_rows)
+        {
             view = Some(run.frozen_view()?);
         }
         while !is_last {
@@ -329,6 +344,7 @@ impl Writer<'_> {
                     None => {
                         let mut new = Writer::new(run, owner.clone(), table.clone(), rules.clone()).await?;
                         new.is_row_by_row = is_row_by_row;
+                        new.expect_commands(&events, assigned);
                         new.exchange_queues(self);
                         new.triggers.clone_from(&triggers);
                         writer.insert(new)
@@ -379,7 +395,7 @@ impl Writer<'_> {
     }
 
     /// The writers of a statement's actions take turns in adding to its queues.
-    fn exchange_queues(&mut self, other: &mut Writer<'_>) {
+    pub(crate) fn exchange_queues(&mut self, other: &mut Writer<'_>) {
         std::mem::swap(&mut self.checks, &mut other.checks);
         std::mem::swap(&mut self.actions, &mut other.actions);
     }
@@ -391,6 +407,7 @@ impl Writer<'_> {
         (types, replacements): (&KeyTypes, &HashMap<HashKey, Row>),
         may_wait: bool,
     ) -> SqlResult<()> {
+        self.open_homes(&rows).await?;
         let Some(assigned) = effect.assigned() else {
             return self.delete_unspared(rows).await.map(drop);
         };
@@ -409,10 +426,12 @@ impl Writer<'_> {
                 new = types.referring(replacement, context)?;
             }
             changes.extend(self.assign(row, assigned, new).await?);
-            if self.before_rows().is_some() || self.is_row_by_row {
+            if self.fires_before_rows() || self.is_row_by_row {
+                self.move_rows(&mut changes).await?;
                 Box::pin(self.update(&std::mem::take(&mut changes), assigned, false)).await?;
             }
         }
+        self.move_rows(&mut changes).await?;
         self.update(&changes, assigned, may_wait).await
     }
 

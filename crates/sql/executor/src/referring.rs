@@ -2,6 +2,7 @@
 //! phantom appears meanwhile.
 
 mod access;
+mod partitions;
 
 use std::collections::HashSet;
 
@@ -254,6 +255,9 @@ impl ExecutionContext {
         source: Source<'a>,
         env: &'a Env,
     ) -> Rows<'a> {
+        if search.child.is_partitioned() {
+            return self.referring_in_partitions(search, source, env);
+        }
         produce(move |out| async move {
             let child = search.child;
             self.keep_definition(child).await?;
@@ -291,7 +295,7 @@ impl ExecutionContext {
             let parent = env
                 .catalog
                 .table(search.key.to)
-                .filter(|_| is_guarded)
+                .filter(|table| is_guarded && !table.is_partitioned())
                 .map(|table| table.storage);
             while !ranges.is_empty() {
                 let later = ranges.split_off(ranges.len().min(MAX_RANGES));

@@ -84,7 +84,10 @@ fn packed_key(
 
 /// The key of the row whose primary key has these values.
 pub fn row_key(table: &Table, values: &[Datum]) -> Bytes {
-    index_key(table, 0, values)
+    match values {
+        [Datum::Bytea(locator)] if table.is_partitioned() => locator.clone(),
+        _ => index_key(table, 0, values),
+    }
 }
 
 /// The end of the row's key in the value of an entry of the index at this position.

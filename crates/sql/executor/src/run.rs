@@ -31,13 +31,15 @@ use crate::{
     SequenceState, Sequences, SessionLocks, Written,
 };
 
-/// Binds the stored definitions of tables that a statement reaches only while it runs, through the
-/// actions of foreign keys.
+/// Binds the stored definitions of tables that a statement reaches only while it runs, through
+/// partitions or the actions of foreign keys.
 pub trait Definitions: Send + Sync {
     /// The expressions that belong to a table.
     fn rules(&self, table: &Table, env: &Env) -> SqlResult<TableRules>;
     /// The default of a column, ready for [`ExecutionContext::eval`].
     fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr>;
+    /// A stored expression over the row of a table.
+    fn expression(&self, text: &str, table: &Table, env: &Env) -> SqlResult<Expr>;
 }
 
 /// What all sessions of a database share.

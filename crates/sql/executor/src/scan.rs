@@ -65,11 +65,32 @@ impl ExecutionContext {
         for_update: bool,
         map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
+        if scan.table.is_partitioned() {
+            return self.mapped_partitions(scan, env, for_update, map);
+        }
         self.transaction.locks.note_read(scan.table.storage);
         match &scan.pushdown {
             Some(pushdown) => self.pushed_scan((scan, pushdown), env, for_update, map),
             None => self.decoded(scan, env, for_update, map),
         }
+    }
+
+    #[cold]
+    fn mapped_partitions<'a, R: Made + Send + 'a>(
+        &'a self,
+        scan: &'a TableScan,
+        env: Arc<Env>,
+        for_update: bool,
+        mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
+    ) -> Rows<'a, R> {
+        self.mapped(
+            self.scan_partitions(scan, env.clone(), for_update),
+            move |mut row: Row| {
+                let made = map(&mut row, &env)?;
+                let bytes = made.retained_bytes(&mut row);
+                Ok(Some((made, bytes)))
+            },
+        )
     }
 
     pub(super) fn decoded<'a, R: Made + Send + 'a>(
@@ -193,7 +214,11 @@ impl ExecutionContext {
         produce(move |out| async move { Reader::new(self, scan, false, 0, out).emit(entries).await })
     }
 
-    async fn with_constant_bounds(&self, scan: &TableScan, env: &Arc<Env>) -> SqlResult<TableScan> {
+    pub(crate) async fn with_constant_bounds(
+        &self,
+        scan: &TableScan,
+        env: &Arc<Env>,
+    ) -> SqlResult<TableScan> {
         let mut scan = scan.clone();
         for bound in scan.bounds_mut() {
             *bound = Expr::constant(self.eval(bound, &[], env).await?, bound.ty);

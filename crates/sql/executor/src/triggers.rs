@@ -86,10 +86,31 @@ impl Triggers {
         assigned: &[usize],
         env: &Acting,
     ) -> Option<Arc<Self>> {
+        Self::arm_if((table, rules), events, assigned, env, |_| true)
+    }
+
+    /// The same for a partition of the table that a statement names.
+    pub(crate) fn arm_for_rows(
+        table: (&Arc<Table>, &Arc<TableRules>),
+        events: &[Event],
+        assigned: &[usize],
+        env: &Acting,
+    ) -> Option<Arc<Self>> {
+        Self::arm_if(table, events, assigned, env, |trigger| trigger.is_for_rows)
+    }
+
+    fn arm_if(
+        (table, rules): (&Arc<Table>, &Arc<TableRules>),
+        events: &[Event],
+        assigned: &[usize],
+        env: &Acting,
+        is_wanted: fn(&Trigger) -> bool,
+    ) -> Option<Arc<Self>> {
         let (mut armed, is_replica) = (Vec::new(), is_replica(env));
         for event in events {
             for (position, trigger) in table.triggers.iter().enumerate() {
                 if trigger.events.contains(event)
+                    && is_wanted(trigger)
                     && trigger.is_enabled(is_replica)
                     && (*event != Event::Update || watches(trigger, table, rules, assigned))
                 {

@@ -23,6 +23,7 @@ pub use self::refit::{NetPass, Refit, RefitPass};
 pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
+use super::partitions::Partitions;
 use super::referential_actions::Actions;
 use super::rows::{Entry, key_of_row};
 use super::spill::{KeySet, Spool};
@@ -63,6 +64,8 @@ pub struct Writer<'r> {
     move_step: u64,
     recorder: Option<Box<Recorder>>,
     pub(crate) next_update: Option<Box<NextUpdate>>,
+    /// Present if the table is partitioned, or a partition.
+    pub(crate) partitions: Option<Box<Partitions<'r>>>,
 }
 
 /// What is known about the only row of a writer's next update, if it may have large values.
@@ -124,6 +127,7 @@ impl<'r> Writer<'r> {
         rules: Arc<TableRules>,
     ) -> Self {
         Self {
+            partitions: Partitions::of(&table, run),
             has_waiting_checks: rules.checks.iter().any(|(_, condition)| condition.can_wait()),
             run,
             env,
@@ -283,16 +287,23 @@ impl<'r> Writer<'r> {
 
     /// The key of a row.
     pub(crate) fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        key_of_row(&self.table, &self.rules, row, &self.env)
+        match self.locator(row) {
+            Some(locator) => Ok(locator.clone()),
+            None => key_of_row(&self.table, &self.rules, row, &self.env),
+        }
     }
 
     /// Computes the columns that users do not give, and checks the row.
     pub fn complete(&self, row: &mut Row) -> SqlResult<()> {
         self.generate(row)?;
-        self.check_constraints(row)
+        self.check_constraints(row)?;
+        match self.partitions {
+            Some(_) => self.require_fit(row),
+            None => Ok(()),
+        }
     }
 
-    fn generate(&self, row: &mut Row) -> SqlResult<()> {
+    pub(crate) fn generate(&self, row: &mut Row) -> SqlResult<()> {
         for (position, value) in &self.rules.generated {
             let value = value.eval(row, &self.env)?;
             if let Some(slot) = row.get_mut(*position) {
@@ -307,7 +318,7 @@ impl<'r> Writer<'r> {
         Ok(())
     }
 
-    fn check_constraints(&self, row: &Row) -> SqlResult<()> {
+    pub(crate) fn check_constraints(&self, row: &Row) -> SqlResult<()> {
         self.run.require_storable(row)?;
         for (column, value) in self.table.columns.iter().zip(row.iter()) {
             if column.not_null && value.is_null() {

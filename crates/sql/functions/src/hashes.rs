@@ -3,6 +3,9 @@
 //! The algorithm is Bob Jenkins's lookup3, started as PostgreSQL starts it, so the values are those
 //! of PostgreSQL on a little-endian machine.
 
+mod partitions;
+
+pub use self::partitions::partition_hash;
 use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, Oid};
 
@@ -30,8 +33,12 @@ pub(crate) fn hash(bytes: &[u8]) -> Datum {
 
 /// The hash value as a bigint.
 pub(crate) fn extended_hash(bytes: &[u8], seed: i64) -> Datum {
-    let [_, high, low] = lookup3(bytes, seed.cast_unsigned());
-    Datum::Int8((u64::from(high) << 32 | u64::from(low)).cast_signed())
+    Datum::Int8(extended(bytes, seed.cast_unsigned()).cast_signed())
+}
+
+fn extended(bytes: &[u8], seed: u64) -> u64 {
+    let [_, high, low] = lookup3(bytes, seed);
+    u64::from(high) << 32 | u64::from(low)
 }
 
 type State = [u32; 3];

@@ -47,7 +47,7 @@ mod distances;
 mod exact_sum;
 pub mod extensions;
 pub mod geometry;
-mod hashes;
+pub mod hashes;
 pub mod hstore;
 mod ids;
 pub mod index_terms;

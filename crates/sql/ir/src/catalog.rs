@@ -28,6 +28,7 @@ pub mod operator_classes;
 pub mod operators_and_casts;
 mod overlay;
 pub mod owned;
+pub mod partition;
 mod policy;
 mod protection;
 mod publication;
@@ -84,6 +85,7 @@ pub use view::View;
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
 
 use self::contents::{Contents, LAST_OID, Search};
 use self::terms::{Group, Term};
@@ -471,8 +473,17 @@ impl Catalog {
         })
     }
 
-    /// The foreign keys of all tables that refer to this one.
+    /// The foreign keys of all tables that refer to this one, or to one of its ancestors.
     pub fn references_to(&self, table: Oid) -> impl Iterator<Item = (&Table, &ForeignKey)> {
+        let parent = |table: &Oid| {
+            self.table(*table)?
+                .parent()
+                .filter(|_| !is_broken(Rule::PartitionReference))
+        };
+        std::iter::successors(Some(table), parent).flat_map(|table| self.direct_references_to(table))
+    }
+
+    fn direct_references_to(&self, table: Oid) -> impl Iterator<Item = (&Table, &ForeignKey)> {
         let referrers = self
             .find(Term::References(table))
             .filter_map(|object| object.as_table());

@@ -114,6 +114,8 @@ impl RowDecoder {
                     missing: column.missing.clone(),
                     is_undecoded: false,
                 }));
+            // A partition is read with the order of its parent's columns.
+            decoder.stored.sort_by_key(|column| column.id);
             return decoder;
         }
         let (included, mut left) = (included(table, index), Vec::new());
@@ -129,6 +131,7 @@ impl RowDecoder {
                 false => left.push(position),
             }
         }
+        decoder.stored.sort_by_key(|column| column.id);
         decoder.primary = key_columns(table, table.indexes.first(), &mut left, catalog);
         decoder.indexed = key_columns(table, table.indexes.get(index), &mut left, catalog);
         decoder

@@ -5,6 +5,7 @@
 
 mod bounds;
 mod modify;
+mod partitions;
 mod pushdown;
 mod returned;
 mod subplan;
@@ -16,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 pub use bounds::{ItemSearch, KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::{Oid, Type};
 pub use modify::{Modify, Operation, WriteMode};
+pub use partitions::{Conditions, PartitionScan, PartitionTest};
 pub use pushdown::{PartialAggregate, Pushdown, TopRows};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
 pub use system::{KeyTest, SystemLookup, SystemScan};
@@ -167,6 +169,8 @@ pub struct TableScan {
     pub is_index_only: bool,
     /// What is pushed down to storage nodes.
     pub pushdown: Option<Box<Pushdown>>,
+    /// For a partitioned table, which partitions it reads, and in which order.
+    pub partitions: Option<Box<PartitionScan>>,
     /// How many entries the optimizer expects it to read, before the filter and without a limit.
     pub entries: f64,
     /// The estimate after the filter.
@@ -195,6 +199,7 @@ impl TableScan {
             undecoded: Vec::new(),
             is_index_only: false,
             pushdown: None,
+            partitions: None,
             entries: 0.0,
             estimate: Estimate::default(),
             decoder: OnceLock::new(),
@@ -239,8 +244,16 @@ impl TableScan {
             && self.prefix.iter().all(|key| key.value().is_some())
     }
 
-    /// The expressions that say which part of the index is read.
+    /// The expressions that say which partitions, and which part of the index, are read.
     pub fn bounds(&self) -> impl Iterator<Item = &Expr> {
+        let pruning = self
+            .partitions
+            .iter()
+            .flat_map(|planned| planned.conditions.values());
+        self.index_bounds().chain(pruning)
+    }
+
+    fn index_bounds(&self) -> impl Iterator<Item = &Expr> {
         std::iter::once(self).chain(&self.union).flat_map(|scan| {
             let range = scan.range.iter().flat_map(KeyRange::values);
             let searched = scan.searches.iter().map(|search| &search.value);
@@ -258,7 +271,16 @@ impl TableScan {
         let range = self.range.iter_mut().flat_map(KeyRange::values_mut);
         let union = self.union.iter_mut().flat_map(Self::bounds_mut);
         let searched = self.searches.iter_mut().map(|search| &mut search.value);
-        prefix.chain(range).chain(searched).chain(union).collect()
+        let pruning = self
+            .partitions
+            .iter_mut()
+            .flat_map(|planned| planned.conditions.values_mut());
+        prefix
+            .chain(range)
+            .chain(searched)
+            .chain(union)
+            .chain(pruning)
+            .collect()
     }
 }
 

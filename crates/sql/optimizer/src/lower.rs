@@ -9,6 +9,7 @@ mod layout;
 mod lookup;
 mod modify;
 mod padding;
+mod partitions;
 mod sort;
 mod system;
 mod write_mode;

@@ -160,6 +160,7 @@ pub(crate) fn skipping_scan(mut plan: &mut Plan) -> Option<&mut TableScan> {
     loop {
         plan = match plan {
             Plan::Project(input, exprs) if !exprs.iter().any(is_volatile) => input,
+            Plan::Scan(scan) if scan.table.is_partitioned() => return None,
             Plan::Scan(scan) if scan.fetches_rows() && scan.filter.is_none() && scan.offset.is_none() => {
                 return Some(scan);
             }

@@ -17,6 +17,7 @@ mod names;
 mod objects;
 mod operators_and_casts;
 mod options;
+mod partitions;
 mod plpgsql;
 mod policies;
 mod primary;

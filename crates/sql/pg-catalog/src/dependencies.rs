@@ -3,6 +3,7 @@
 //! They are derived from the descriptors, so they cannot be out of date.
 
 mod graph;
+mod partitions;
 mod target;
 
 use meridian_sql_ir::catalog::routine::Support;
@@ -14,6 +15,7 @@ use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
 pub use self::graph::{Graph, may_name_type};
+pub use self::partitions::inherited_from;
 pub use self::target::Target;
 pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
 use crate::arguments::{int_at, oid_at, text_or_null};
@@ -50,6 +52,8 @@ pub enum Kind {
     Automatic,
     /// It is a part of it, and cannot be dropped alone.
     Internal,
+    /// It is the counterpart in a partition, and goes with it.
+    Inherited,
 }
 
 /// A row of `pg_depend`.
@@ -69,8 +73,10 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
     scope
         .objects(&env.catalog)
         .flat_map(|object| of_object(env, object))
+        .filter(|found| found.kind != Kind::Inherited || !matches!(found.dependent, Target::Column(..)))
         .map(|found| {
             let kind = match found.kind {
+                Kind::Inherited => "P",
                 Kind::Normal => "n",
                 Kind::Automatic => "a",
                 Kind::Internal => "i",
@@ -168,6 +174,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             table.of_type.into_iter().for_each(|ty| found.uses_type(own, ty));
             found.constraints(table);
             found.policies(table);
+            found.partitioning(table);
             table.source_view().iter().for_each(|view| found.view(view));
         }
         Object::View(view) => found.view(view),

@@ -25,10 +25,9 @@ fn require_reachable(clauses: &[ast::MergeClause]) -> SqlResult<()> {
 
 impl Binder<'_> {
     pub(crate) fn merge(&mut self, merge: &ast::Merge) -> SqlResult<Query> {
-        // No table inherits from another, so ONLY leaves none out.
         let ast::Merge {
             with,
-            table: ast::Relation { name, only: _ },
+            table: ast::Relation { name, only },
             alias,
             source,
             condition,
@@ -42,7 +41,7 @@ impl Binder<'_> {
             let ctes = binder.with_clause(with.as_ref())?;
             require_reachable(clauses)?;
             let target = binder.merge_target(name, alias.as_ref(), clauses)?;
-            let (existing, old) = binder.affected_rows(&target, &[], None)?;
+            let (existing, old) = binder.affected_rows((&target, *only), &[], None)?;
             binder.level.scope.set_visibility(Visibility::Target);
             let (source, _) = binder.bind_from(std::slice::from_ref(source))?;
             let source = source.ok_or_else(|| SqlError::internal("MERGE without a source"))?;

@@ -37,6 +37,18 @@ pub(super) struct Alteration<'t> {
     pub(super) constraints: Vec<Constraints<'t>>,
 }
 
+impl Alteration<'_> {
+    /// One that has changed nothing yet.
+    pub(super) fn of(old: Table) -> Self {
+        Self {
+            old,
+            values: NewValues::new(),
+            retyped: BTreeSet::new(),
+            constraints: Vec::new(),
+        }
+    }
+}
+
 impl Pass {
     fn of(action: &TableAction) -> Self {
         match action {
@@ -63,8 +75,7 @@ impl Ddl<'_> {
     pub(crate) async fn alter_table(&mut self, alter: &ast::AlterTable) -> SqlResult<()> {
         let ast::AlterTable {
             kind,
-            // No table has descendants.
-            relation: ast::Relation { name, only: _ },
+            relation: ast::Relation { name, only },
             if_exists,
             is_async,
             actions,
@@ -80,12 +91,13 @@ impl Ddl<'_> {
         match self.catalog.object(oid).map(|object| (**object).clone()) {
             Some(Object::Table(table)) => {
                 super::typed::check_actions(&table, actions)?;
-                self.run_passes(table, actions).await?
+                self.run_passes(table, actions, *only).await?
             }
             Some(Object::View(view)) => self.alter_view(view, actions)?,
             Some(_) => actions
                 .iter()
                 .try_for_each(|action| self.alter_sequence_relation(oid, action))?,
+
             None => actions
                 .iter()
                 .try_for_each(|action| self.alter_index(oid, action))?,
@@ -96,7 +108,13 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) async fn run_passes(&mut self, old: Table, actions: &[TableAction]) -> SqlResult<()> {
+    /// `only`: the partitions of the table are to stay as they are.
+    pub(super) async fn run_passes(
+        &mut self,
+        old: Table,
+        actions: &[TableAction],
+        only: bool,
+    ) -> SqlResult<()> {
         if self.before.is_of_other_session(old.schema, self.context) {
             return Err(SqlError::no_feature(
                 "cannot alter temporary tables of other sessions",
@@ -105,6 +123,9 @@ impl Ddl<'_> {
         actions
             .iter()
             .try_for_each(|action| super::materialized::check_action(&old, action))?;
+        for action in actions {
+            self.check_tree_action(&old, action, only)?;
+        }
         let is_rename = matches!(
             actions,
             [TableAction::RenameColumn { .. } | TableAction::RenameConstraint { .. }]
@@ -122,13 +143,17 @@ impl Ddl<'_> {
                 "cannot have multiple SET TABLESPACE subcommands",
             ));
         }
+        match actions {
+            [TableAction::AttachPartition(written)] => {
+                return Box::pin(self.attach_partition(&old, written)).await;
+            }
+            [TableAction::DetachPartition(name, mode)] => {
+                return Box::pin(self.detach_partition(&old, name, *mode)).await;
+            }
+            _ => {}
+        }
         self.altered = Some(old.oid);
-        let mut alteration = Alteration {
-            old,
-            values: NewValues::new(),
-            retyped: BTreeSet::new(),
-            constraints: Vec::new(),
-        };
+        let mut alteration = Alteration::of(old);
         for pass in [
             Pass::Drop,
             Pass::Retype,
@@ -149,6 +174,9 @@ impl Ddl<'_> {
             }
         }
         self.altered = None;
+        if alteration.old.is_partitioned() {
+            return Box::pin(self.alter_partitions(alteration, actions, only)).await;
+        }
         Box::pin(self.backfill(&alteration.old, &alteration.values, alteration.retyped)).await
     }
 
@@ -227,6 +255,11 @@ impl Ddl<'_> {
             A::SetStatisticsByNumber { .. } => {
                 let what = "cannot refer to non-index column by number";
                 return Err(SqlError::no_feature(what));
+            }
+            A::AttachPartition(_) | A::DetachPartition(..) | A::AttachIndex(_) => {
+                return Err(SqlError::internal(
+                    "a partition is attached or detached beside other actions",
+                ));
             }
             A::Unsupported(feature) => return Err(SqlError::unsupported(format!("ALTER TABLE … {feature}"))),
         }

@@ -148,7 +148,7 @@ fn require_plain(table: &Table, column: &Column) -> SqlResult<()> {
 }
 
 /// Refuses a column that must stay NOT NULL.
-fn require_optional(table: &Table, column: &Column) -> SqlResult<()> {
+pub(super) fn require_optional(table: &Table, column: &Column) -> SqlResult<()> {
     if column.identity.is_some() {
         return require_plain(table, column);
     }

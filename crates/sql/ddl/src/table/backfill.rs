@@ -152,6 +152,17 @@ impl Ddl<'_> {
         values: &NewValues,
         retyped: BTreeSet<u32>,
     ) -> SqlResult<()> {
+        let retyped = self.fill_rows(old, values, retyped).await?;
+        self.validate_rows(old, !values.is_empty(), &retyped).await
+    }
+
+    /// Rewrites the rows, or adds the entries of new indexes.
+    pub(super) async fn fill_rows(
+        &mut self,
+        old: &Table,
+        values: &NewValues,
+        retyped: BTreeSet<u32>,
+    ) -> SqlResult<Retyped> {
         let mut table = self.current_table(old.oid)?;
         self.catalog
             .object(old.oid)
@@ -162,6 +173,9 @@ impl Ddl<'_> {
             with_new_values: BTreeSet::new(),
         };
         self.check_retyped_keys(&table, &retyped)?;
+        if table.is_partitioned() {
+            return Ok(retyped);
+        }
         if !values.is_empty() || key(old) != key(&table) {
             retyped.with_new_values = self.rewrite(old, &mut table, values).await?;
         } else {
@@ -172,9 +186,23 @@ impl Ddl<'_> {
                 self.validate_not_null(old, &table).await?;
             }
         }
-        self.put_table(table.clone());
-        self.validate_exclusions(old, &table, !values.is_empty()).await?;
-        self.validate_constraints(old, &table, &retyped).await
+        self.put_table(table);
+        Ok(retyped)
+    }
+
+    /// Checks the rows against the constraints that are new, or whose values are.
+    pub(super) async fn validate_rows(
+        &self,
+        old: &Table,
+        has_new_values: bool,
+        retyped: &Retyped,
+    ) -> SqlResult<()> {
+        let table = self.current_table(old.oid)?;
+        if !table.is_partitioned() {
+            self.validate_exclusions(old, &table, has_new_values).await?;
+            self.validate_constraints(old, &table, retyped).await?;
+        }
+        self.validate_keys(old, &table, retyped).await
     }
 
     /// Backfills the indexes from `first` on. For a large table, a job does that later if it may.
@@ -358,6 +386,7 @@ impl Ddl<'_> {
             .for_each(|column| column.not_null = false);
         let mut rules = loader.rules.clone();
         rules.checks.clear();
+        table.partition_of = None;
         // The indexes have yet to be filled.
         rules.outdated_indexes.clear();
         rules.generated.retain(|(position, _)| {

@@ -87,7 +87,7 @@ impl Ddl<'_> {
             );
             self.error_at(state::SYNTAX_ERROR, what, location)
         })?;
-        column.not_null = not_null;
+        column.not_null |= not_null;
         match source {
             Some(ValueSource::Serial) => self.add_sequence(table, &mut column, &[]).await?,
             Some(ValueSource::Identity(identity)) => self.add_identity(table, &mut column, identity).await?,

@@ -2,8 +2,8 @@
 
 use meridian_sql_ir::catalog::{Check, Table};
 use meridian_sql_parser::ast::{self, ConstraintKind, Location};
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::names::require_unused_constraint;
 use super::{constraint_error, target_constraint};
@@ -68,7 +68,25 @@ impl Ddl<'_> {
         condition: &ast::Expr,
         is_no_inherit: bool,
     ) -> SqlResult<()> {
+        if is_no_inherit && table.is_partitioned() {
+            let what = format!(
+                "cannot add NO INHERIT constraint to partitioned table \"{}\"",
+                table.name
+            );
+            return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
+        }
         let condition = self.stored_check(condition, table)?;
+        let parent = self.catalog.parent_of(table);
+        let is_inherited =
+            |check: &Check| Some(check.name.as_str()) == attributes.name && check.condition == condition;
+        if parent.is_some_and(|parent| parent.checks.iter().any(is_inherited)) && !is_no_inherit {
+            let name = attributes.name.unwrap_or_default();
+            self.notice(SqlError::new(
+                "00000",
+                format!("merging constraint \"{name}\" with inherited definition"),
+            ));
+            return Ok(());
+        }
         let mut columns = self.columns_read(table, &condition);
         columns.dedup();
         // It is named after its column only if it has just one.

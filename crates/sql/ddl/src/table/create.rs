@@ -20,21 +20,41 @@ impl Ddl<'_> {
             elements,
             options,
             of_type,
-            unsupported,
+            partition_of,
+            partition_by,
+            inherits,
         } = create;
-        if let Some(clause) = unsupported {
-            let feature = match *clause {
-                "INHERITS" => "inheritance for table",
-                _ => "the partitioned table",
-            };
-            return Err(SqlError::unsupported(format!("{feature} \"{}\"", name.name)));
+        if *inherits && partition_by.is_some() {
+            return Err(SqlError::new(
+                state::INVALID_OBJECT_DEFINITION,
+                "cannot create partitioned table as inheritance child",
+            ));
+        }
+        if *inherits {
+            return Err(SqlError::unsupported(format!(
+                "inheritance for table \"{}\"",
+                name.name
+            )));
+        }
+        if partition_by.is_some() && options.access_method.is_some() {
+            return Err(SqlError::no_feature(
+                "specifying a table access method is not supported on a partitioned table",
+            ));
         }
         if let Some(mut table) = self
             .new_table(name, *persistence, *if_not_exists, options)
             .await?
         {
             table.of_type = of_type.as_ref().map(|name| self.table_type(name)).transpose()?;
-            self.define_table(table, elements).await?;
+            let (oid, mut parent) = (table.oid, None);
+            if let Some(of) = partition_of {
+                parent = Some(Box::pin(self.become_partition(&mut table, of)).await?);
+            }
+            self.define_table(table, elements, (parent.as_ref(), partition_by.as_ref()))
+                .await?;
+            if let Some(parent) = parent {
+                Box::pin(self.admit_partition(oid, parent.oid)).await?;
+            }
         }
         Ok(())
     }
@@ -86,17 +106,23 @@ impl Ddl<'_> {
         Ok(Some(table))
     }
 
-    async fn define_table(&mut self, mut table: Table, elements: &[TableElement]) -> SqlResult<()> {
+    async fn define_table(
+        &mut self,
+        mut table: Table,
+        elements: &[TableElement],
+        (parent, partition_by): (Option<&Table>, Option<&ast::PartitionBy>),
+    ) -> SqlResult<()> {
         let (mut expressions, mut sources) = (Vec::new(), Vec::new());
         let mut constraints = Constraints::default();
-        if table.of_type.is_some() {
+        let has_given_columns = table.of_type.is_some() || parent.is_some();
+        if has_given_columns {
             expressions = self
-                .define_typed_columns(&mut table, elements, &mut constraints)
+                .define_given_columns(&mut table, parent, elements, &mut constraints)
                 .await?;
         }
         for element in elements {
             match element {
-                TableElement::Column(_) if table.of_type.is_some() => {}
+                TableElement::Column(_) if has_given_columns => {}
                 TableElement::Column(column) => {
                     expressions.push(self.define_column(&mut table, column, &mut constraints).await?)
                 }
@@ -118,11 +144,20 @@ impl Ddl<'_> {
             let what = "cannot use an existing index in CREATE TABLE";
             return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, attributes.location));
         }
-        let mut indexes = self.key_indexes(&table, &keys)?;
+        let inherited = parent.into_iter().flat_map(|parent| {
+            parent
+                .shown_indexes()
+                .map(|index| super::partitions::index_for(&table, parent, index))
+        });
+        let mut indexes = Vec::from_iter(inherited);
+        indexes.extend(self.key_indexes(&table, &keys)?);
         // Expressions may name the table as a regclass.
         self.put_table(table.clone());
         for expressions in expressions {
             self.store_expressions(&mut table, expressions)?;
+        }
+        if let Some(by) = partition_by {
+            self.set_partition_key(&mut table, by)?;
         }
         // Without rows, NOT VALID constraints are valid.
         for (mut attributes, condition, no_inherit) in checks {
@@ -138,7 +173,7 @@ impl Ddl<'_> {
             indexes.extend(source.indexes_for(&table));
         }
         indexes.sort_by_key(|index| !index.is_primary);
-        if !indexes.first().is_some_and(holds_rows) {
+        if !indexes.first().is_some_and(|index| holds_rows(&table, index)) {
             self.add_hidden_key(&mut table).await?;
         }
         for index in indexes {
@@ -151,6 +186,13 @@ impl Ddl<'_> {
         for (mut attributes, key) in foreign_keys {
             attributes.not_valid = false;
             self.add_foreign_key(&mut table, attributes, key).await?;
+        }
+        if let Some(parent) = parent {
+            Box::pin(self.inherit_parts(&mut table, parent, &|_| true)).await?;
+            table
+                .checks
+                .iter_mut()
+                .for_each(|check| check.is_unchecked = false);
         }
         self.put_table(table);
         Ok(())

@@ -49,7 +49,7 @@ impl Ddl<'_> {
     }
 
     /// The parts of a key in which equal values can have different numbers of trailing spaces.
-    fn unevenly_padded(&self, table: &Table, key: &IndexColumn) -> SqlResult<Vec<FieldPath>> {
+    pub(super) fn unevenly_padded(&self, table: &Table, key: &IndexColumn) -> SqlResult<Vec<FieldPath>> {
         let ty = match &key.expression {
             None => table.column(key.column).map(|column| column.ty),
             // TRUNCATE must work even if an earlier release has broken the expression.

@@ -46,6 +46,7 @@ impl Ddl<'_> {
             is_deferrable: attributes.is_deferrable,
             is_deferred: attributes.is_deferred,
             is_unchecked: attributes.not_valid,
+            inherited_from: None,
         };
         self.require_references(parent.oid, Some(&key.to_columns))?;
         check_generated(table, &key)?;

@@ -24,8 +24,7 @@ impl Ddl<'_> {
             concurrently,
             is_async,
             if_not_exists,
-            // No table has descendants.
-            table: ast::Relation { name: table, only: _ },
+            table: ast::Relation { name: table, only },
             access_method,
             elements,
             include,
@@ -39,6 +38,13 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
         let mut table = (*self.owned_table(table)?).clone();
+        if table.is_partitioned() && (*concurrently || *is_async) {
+            let what = format!(
+                "cannot create index on partitioned table \"{}\" concurrently",
+                table.name
+            );
+            return Err(SqlError::no_feature(what).hint("Create it ON ONLY the table, build one for each partition, and attach these with ALTER INDEX."));
+        }
         self.require_create(table.schema)?;
         self.refuse_pending_checks(&table, "CREATE INDEX")?;
         check_tablespace(tablespace.as_ref())?;
@@ -62,7 +68,17 @@ impl Ddl<'_> {
         }
         self.skip_to_reserved_id(&mut table);
         let first = table.indexes.len();
-        self.attach_index(&mut table, index).await?;
+        // With ONLY, it becomes valid when each partition has attached an index.
+        index.is_building = *only && self.catalog.has_partitions(table.oid);
+        let (is_valid, oid) = (!index.is_building, self.attach_index(&mut table, index).await?);
+        if table.is_partitioned() {
+            let table_oid = table.oid;
+            self.put_table(table);
+            return match is_valid {
+                true => Box::pin(self.pass_part_down(table_oid, oid)).await,
+                false => Ok(()),
+            };
+        }
         self.is_concurrent = *concurrently && self.may_be_concurrent(&table);
         match *is_async || self.is_concurrent {
             true => self.schedule_builds(&mut table, first).await?,

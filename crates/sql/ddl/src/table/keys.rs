@@ -19,8 +19,8 @@ const HIDDEN_KEY: &str = "row id";
 pub(super) const MAX_INDEX_COLUMNS: usize = 32;
 
 /// Whether rows can be stored under a new index. A deferrable key has duplicates at times.
-pub(super) fn holds_rows(index: &Index) -> bool {
-    index.is_primary && !index.is_deferrable
+pub(super) fn holds_rows(table: &Table, index: &Index) -> bool {
+    index.is_primary && !index.is_deferrable && !table.is_partitioned()
 }
 
 impl Ddl<'_> {
@@ -104,6 +104,7 @@ impl Ddl<'_> {
             self.run
                 .require_feature(Feature::GeometryAndRanges, "an index of a geometric type")?;
         }
+        super::partitions::check_index(table, &index)?;
         if index.is_primary {
             prepare_primary_key(table, &index)?;
         }
@@ -116,7 +117,7 @@ impl Ddl<'_> {
         }
         let oid = self.oid().await?;
         (index.oid, index.id) = (oid, self.next_index_id(table).await?);
-        let holds_rows = holds_rows(&index);
+        let holds_rows = holds_rows(table, &index);
         self.choose_format(table, &mut index, holds_rows)?;
         if holds_rows {
             remove_hidden_key(table);
@@ -141,20 +142,28 @@ impl Ddl<'_> {
         Ok(table.next_index - 1)
     }
 
-    /// Gives a table a hidden column under which its rows are stored.
+    /// Gives a table a hidden column under which its rows are stored, or else the locator.
     pub(super) async fn add_hidden_key(&mut self, table: &mut Table) -> SqlResult<()> {
         let id = table.next_column;
         table.next_column += 1;
+        let ty = if table.is_partitioned() {
+            Oid::BYTEA
+        } else {
+            Oid::UUID
+        };
         table.columns.push(Column {
             is_hidden: true,
-            ..Column::new(id, HIDDEN_KEY.to_owned(), Oid::UUID.into())
+            ..Column::new(id, HIDDEN_KEY.to_owned(), ty.into())
         });
+        let mut key = IndexColumn::new(id);
+        // A locator serves only equality, and gives no order.
+        key.form.is_hashed = table.is_partitioned();
         let name = format!("{} {HIDDEN_KEY}", table.name);
         let mut index = Index::new(
             self.oid().await?,
             name,
             self.next_index_id(table).await?,
-            vec![IndexColumn::new(id)],
+            vec![key],
         );
         index.is_unique = true;
         table.indexes.insert(0, index);
@@ -183,6 +192,11 @@ impl Ddl<'_> {
         }
         require_unused_constraint(table, &index.name)?;
         make_constraint(&mut index, attributes, is_primary);
+        if index.is_deferrable && index.inherited_from.is_some() {
+            return Err(SqlError::unsupported(
+                "a deferrable constraint on an index that belongs to a partitioned one",
+            ));
+        }
         if index.is_deferrable {
             if self
                 .catalog

@@ -25,6 +25,7 @@ impl Template {
                 name: String::new(),
                 is_primary: Some(index.oid) == primary,
                 is_clustered: false,
+                inherited_from: None,
                 is_replica_identity: false,
                 ..index.clone()
             };

@@ -54,8 +54,28 @@ impl Ddl<'_> {
             ));
         }
         self.is_concurrent = is_concurrent && tables.iter().any(|table| self.may_be_concurrent(table));
+        let is_named = matches!(target, ReindexTarget::Index | ReindexTarget::Table);
         for table in tables {
-            self.rebuild(table, only, is_verbose).await?;
+            if !table.is_partitioned() {
+                self.rebuild(table, only, is_verbose).await?;
+                continue;
+            }
+            let leaves = self
+                .catalog
+                .leaves(&table)
+                .into_iter()
+                .filter(|_| is_named)
+                .cloned();
+            for leaf in Vec::from_iter(leaves) {
+                let own = only.map(|index| {
+                    self.catalog
+                        .inherited_index(&leaf, table.oid, index)
+                        .map(|at| leaf.indexes[at].oid)
+                });
+                if own != Some(None) {
+                    self.rebuild(leaf, own.flatten(), is_verbose).await?;
+                }
+            }
         }
         Ok(())
     }

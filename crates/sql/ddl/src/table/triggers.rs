@@ -28,10 +28,14 @@ impl Ddl<'_> {
             trigger.enabled = firing;
         }
         match triggers {
-            Triggers::All => {}
-            Triggers::Named(name) if !found => return Err(undefined_trigger(&name.value, &table.name)),
-            Triggers::Named(_) | Triggers::User => return Ok(()),
+            Triggers::All => self.switch_keys(table, firing),
+            Triggers::Named(name) if !found => Err(undefined_trigger(&name.value, &table.name)),
+            Triggers::Named(_) | Triggers::User => Ok(()),
         }
+    }
+
+    /// The same for the foreign keys from and to a table.
+    pub(super) fn switch_keys(&self, table: &mut Table, firing: Enabled) -> SqlResult<()> {
         let referring = self.catalog.references_to(table.oid).map(|(_, key)| key);
         let keys: Vec<_> = table.foreign_keys.iter().chain(referring).collect();
         if let Some(key) = keys.first()

@@ -31,14 +31,20 @@ impl Ddl<'_> {
         attributes.into_iter().flatten().cloned().collect()
     }
 
-    /// Gives a new table the attributes of its type, with the options that the statement has.
-    pub(super) async fn define_typed_columns<'t>(
+    /// Gives a new table the attributes of its type or the columns of its parent, with the options
+    /// that the statement has.
+    pub(super) async fn define_given_columns<'t>(
         &mut self,
         table: &mut Table,
+        parent: Option<&Table>,
         elements: &'t [TableElement],
         pending: &mut Constraints<'t>,
     ) -> SqlResult<Vec<UnboundColumn<'t>>> {
-        let (attributes, mut options) = (self.attributes_of(table.of_type), Vec::<&ColumnDefinition>::new());
+        let (attributes, what) = match parent {
+            Some(parent) => (parent.visible().cloned().collect(), "a partition"),
+            None => (self.attributes_of(table.of_type), "a typed table"),
+        };
+        let mut options = Vec::<&ColumnDefinition>::new();
         for element in elements {
             let TableElement::Column(written) = element else {
                 continue;
@@ -53,7 +59,7 @@ impl Ddl<'_> {
                     ColumnProperty::Generated(_) => "a generated",
                     _ => continue,
                 };
-                return Err(SqlError::unsupported(format!("{kind} column in a typed table")));
+                return Err(SqlError::unsupported(format!("{kind} column in {what}")));
             }
             if attributes.iter().all(|attribute| attribute.name != *name) {
                 let what = format!("column \"{name}\" does not exist");
@@ -67,10 +73,7 @@ impl Ddl<'_> {
         }
         let mut unbound = Vec::new();
         for attribute in attributes {
-            let column = Column {
-                collation: attribute.collation.clone(),
-                ..self.new_column(table, &attribute.name, attribute.declared())?
-            };
+            let column = self.inherit_column(table, &attribute)?;
             let written = options
                 .iter()
                 .copied()
@@ -166,7 +169,7 @@ impl Ddl<'_> {
             },
             AttributeAction::Rename { from, to } => TableAction::RenameColumn { from, to },
         };
-        self.run_passes(table, &[action]).await
+        self.run_passes(table, &[action], false).await
     }
 }
 

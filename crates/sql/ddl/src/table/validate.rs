@@ -54,13 +54,18 @@ impl Ddl<'_> {
                 self.validate_check(table, check, for_update).await?;
             }
         }
+        Ok(())
+    }
+
+    /// The same for the foreign keys from and to a table. Partitions check their own rows.
+    pub(super) async fn validate_keys(&self, old: &Table, table: &Table, retyped: &Retyped) -> SqlResult<()> {
         let is_all_null = |id: &u32| {
             *id >= old.next_column
                 && table.storage == old.storage
                 && table.column(*id).is_some_and(|column| column.missing.is_none())
         };
         for (child, key) in self.keys_involving(table.oid) {
-            if key.is_unchecked {
+            if key.is_unchecked || child.is_partitioned() {
                 continue;
             }
             let was_valid = child.oid != table.oid
@@ -196,7 +201,12 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    async fn validate_references(&self, table: &Table, key: &ForeignKey, for_update: bool) -> SqlResult<()> {
+    pub(super) async fn validate_references(
+        &self,
+        table: &Table,
+        key: &ForeignKey,
+        for_update: bool,
+    ) -> SqlResult<()> {
         let Some(parent) = self.catalog.table(key.to) else {
             return Ok(());
         };
@@ -227,7 +237,7 @@ impl Ddl<'_> {
             locks_rows = locks_rows && self.run.transaction.locks.admit_parents(wanted.len());
             let orphan = self
                 .run
-                .first_orphan((table, parent), key, &wanted, locks_rows, self.context)
+                .first_orphan((table, parent), key, &wanted, locks_rows, &env)
                 .await?;
             if let Some(row) = orphan.and_then(|position| referring.get(position)) {
                 let check = PendingCheck {
@@ -242,7 +252,7 @@ impl Ddl<'_> {
             }
         }
         if for_update && !locks_rows {
-            self.run.lock_parents(parent, key).await?;
+            self.run.lock_parents(parent, key, &env).await?;
         }
         Ok(())
     }

@@ -77,6 +77,12 @@ pub(super) fn name_transition(
             "Triggers on views cannot have transition tables.",
         ));
     }
+    if trigger.is_for_rows && (table.is_partitioned() || table.partition_of.is_some()) {
+        return Err(SqlError::no_feature(
+            "ROW triggers with transition tables are not supported on partitioned tables and partitions",
+        )
+        .hint("Use FOR EACH STATEMENT."));
+    }
     let late = "transition table name can only be specified for an AFTER trigger";
     refuse(
         state::INVALID_OBJECT_DEFINITION,

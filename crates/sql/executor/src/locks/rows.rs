@@ -37,6 +37,31 @@ struct Clause<'a> {
     guard: Option<LockMode>,
     /// No other session can see the table.
     is_private: bool,
+    /// It stands for one partition of the table that the query names.
+    is_partition: bool,
+}
+
+/// Clauses for the partitions that have these rows, in the place of their partitioned tables.
+fn in_partitions<'a>(
+    locks: &[RowLock],
+    rows: impl Iterator<Item = &'a Row> + Clone,
+    env: &Env,
+) -> SqlResult<Vec<RowLock>> {
+    let mut all = Vec::new();
+    for lock in locks.iter().filter(|lock| lock.table.is_partitioned()) {
+        let mut seen = BTreeSet::new();
+        for row in rows.clone() {
+            if let [Datum::Bytea(locator)] = eval_all(&lock.key, row, env)?.as_slice()
+                && let Some(leaf) = env.catalog.located(locator).filter(|leaf| seen.insert(leaf.oid))
+            {
+                all.push(RowLock {
+                    table: Arc::new(leaf.clone()),
+                    ..lock.clone()
+                });
+            }
+        }
+    }
+    Ok(all)
 }
 
 impl<'a> Clause<'a> {
@@ -55,13 +80,30 @@ impl<'a> Clause<'a> {
             lock,
             guard: guard.filter(|_| env.catalog.references_to(lock.table.oid).next().is_some()),
             is_private: is_unpublished || Some(lock.table.schema) == env.context.temporary_schema,
+            is_partition: false,
         }
     }
 
-    /// `None`: the row of an outer join is missing.
+    /// The clauses of a query, and those of [`in_partitions`].
+    fn all(locks: &'a [RowLock], partitions: &'a [RowLock], run: &ExecutionContext, env: &Env) -> Vec<Self> {
+        let of_partition = |lock| Self {
+            is_partition: true,
+            ..Self::new(lock, run, env)
+        };
+        let named = locks.iter().map(|lock| Self::new(lock, run, env));
+        named.chain(partitions.iter().map(of_partition)).collect()
+    }
+
+    /// `None`: the row of an outer join is missing, or is that of another clause.
     fn key(&self, row: &Row, env: &Env) -> SqlResult<Option<Bytes>> {
         let values = eval_all(&self.lock.key, row, env)?;
-        Ok((!values.iter().any(Datum::is_null)).then(|| row_key(&self.lock.table, &values)))
+        Ok(match values.as_slice() {
+            [Datum::Bytea(locator)] if self.is_partition => {
+                Some(locator.clone()).filter(|key| keys::storage(key) == Some(self.lock.table.storage))
+            }
+            _ if self.lock.table.is_partitioned() || values.iter().any(Datum::is_null) => None,
+            _ => Some(row_key(&self.lock.table, &values)),
+        })
     }
 
     fn locks(&self, key: &Bytes) -> impl Iterator<Item = Lock> + use<> {
@@ -121,11 +163,12 @@ impl ExecutionContext {
             return self.skip_locked(input, locks, wanted, demand, env);
         }
         produce(move |mut out| async move {
-            let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
-            let clauses: Vec<&Clause<'_>> = clauses.iter().collect();
             let (mut waited, mut tried) = (Wanted::default(), Wanted::default());
             let (locks_at_end, mut sent) = (demand == Some(Demand::All), 0);
             while let Some(mut batch) = input.try_next().await? {
+                let partitions = in_partitions(locks, batch.iter(), &env)?;
+                let clauses = Clause::all(locks, &partitions, self, &env);
+                let clauses: Vec<&Clause<'_>> = clauses.iter().collect();
                 while !batch.is_empty() {
                     let asked = demand.and_then(|demand| demand.after(sent));
                     let rest = batch.split_off(batch.len().min(asked.unwrap_or(usize::MAX)));
@@ -289,15 +332,7 @@ impl ExecutionContext {
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
-            let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
-            let (skipping, others): (Vec<_>, Vec<_>) = clauses
-                .iter()
-                .partition(|clause| clause.lock.wait == LockWait::Skip);
-            let shared = skipping.iter().filter(|clause| !clause.is_private);
-            let mut intentions: Vec<Lock> = shared.map(|clause| clause.intention()).collect();
-            self.transaction
-                .held
-                .retain_uncovered(&mut intentions, Tenure::Promised);
+            let mut intentions = self.intentions_to_skip(&Clause::all(locks, &[], self, &env));
             let (mut candidates, mut sent, mut newest_skipped) = (VecDeque::new(), 0, 0);
             loop {
                 if candidates.is_empty() {
@@ -306,6 +341,12 @@ impl ExecutionContext {
                     };
                     candidates = VecDeque::from(batch);
                 }
+                let partitions = in_partitions(locks, candidates.iter(), &env)?;
+                let clauses = Clause::all(locks, &partitions, self, &env);
+                intentions.extend(self.intentions_to_skip(&clauses[locks.len()..]));
+                let (skipping, others): (Vec<_>, Vec<_>) = clauses
+                    .iter()
+                    .partition(|clause| clause.lock.wait == LockWait::Skip);
                 let left =
                     wanted.map(|wanted| usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(sent));
                 let asked = demand.and_then(|demand| demand.after(sent));
@@ -337,6 +378,18 @@ impl ExecutionContext {
             }
             Ok(())
         })
+    }
+
+    /// The locks on tables that the clauses with SKIP LOCKED still need.
+    fn intentions_to_skip(&self, clauses: &[Clause<'_>]) -> Vec<Lock> {
+        let shared = clauses
+            .iter()
+            .filter(|clause| clause.lock.wait == LockWait::Skip && !clause.is_private);
+        let mut intentions: Vec<Lock> = shared.map(Clause::intention).collect();
+        self.transaction
+            .held
+            .retain_uncovered(&mut intentions, Tenure::Promised);
+        intentions
     }
 
     /// Locks up to `wanted` of the first candidates, and removes those that it has tried. Also

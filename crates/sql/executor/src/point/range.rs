@@ -62,6 +62,7 @@ impl RangeQuery {
         let (scan, exprs) = parts(plan)?;
         let is_short = scan.is_bounded() && !scan.reads_single_keys() && scan.entries <= MAX_EXPECTED;
         let is_simple = scan.limit.is_empty()
+            && !scan.table.is_partitioned()
             && scan.offset.is_none()
             && scan.pushdown.is_none()
             && scan.union.is_empty();

@@ -17,6 +17,7 @@ use crate::eval::passes;
 pub(crate) fn reads_one_row(scan: &TableScan, env: &Env) -> bool {
     let is_given = |key: &KeyMatch| matches!(key, KeyMatch::Equal(value) if !value.can_wait());
     scan.index == 0
+        && !scan.table.is_partitioned()
         && env.outer.is_empty()
         && scan.range.is_none()
         && scan.offset.is_none()

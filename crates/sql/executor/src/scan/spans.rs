@@ -93,7 +93,8 @@ impl Encoder<'_> {
         let index = table
             .indexes
             .get(self.scan.index)
-            .ok_or_else(|| SqlError::internal("a scan of an index that does not exist"))?;
+            .filter(|_| !table.is_partitioned())
+            .ok_or_else(|| SqlError::internal("a scan of an index that has no entries"))?;
         let mut prefixes = vec![keys::index(table.storage, index.id)];
         for (position, wanted) in self.scan.prefix.iter().enumerate() {
             self.extend(&mut prefixes, position, wanted)?;

@@ -177,7 +177,12 @@ impl Triggers {
     }
 
     /// Keeps the rows that a trigger wants in a transition table.
-    fn capture(&self, run: &ExecutionContext, event: Event, rows: [Option<&[Datum]>; 2]) -> SqlResult<()> {
+    pub(crate) fn capture(
+        &self,
+        run: &ExecutionContext,
+        event: Event,
+        rows: [Option<&[Datum]>; 2],
+    ) -> SqlResult<()> {
         let own = || self.all().filter(|(_, armed)| *armed == event);
         let wanted = [
             own().any(|(trigger, _)| trigger.old_table.is_some()),

@@ -68,6 +68,9 @@ impl Writer<'_> {
         assigned: &[usize],
         may_wait: bool,
     ) -> SqlResult<()> {
+        if self.table.is_partitioned() {
+            return self.update_routed(changes, assigned, may_wait).await;
+        }
         let mut known = self.next_update.take();
         let widened = self
             .before_rows()
@@ -206,6 +209,14 @@ impl Writer<'_> {
     pub(crate) fn reach(&self, old: &[Datum], new: Option<&[Datum]>) -> SqlResult<()> {
         if !self.run.locking.is_read_committed {
             return Ok(());
+        }
+        if self.table.is_partitioned() {
+            let leaf = self.leaf_with(old)?;
+            // A row without a locator is about to leave its partition.
+            let new = new
+                .filter(|new| self.locator(new).is_some())
+                .map(|new| leaf.as_own(new));
+            return leaf.reach(&leaf.as_own(old), new.as_deref());
         }
         let loses_key = new.is_none_or(|new| {
             let mut values = self.key_columns().filter_map(|at| old.get(at).zip(new.get(at)));
@@ -505,6 +516,9 @@ impl Writer<'_> {
 
     /// Gives the waiting rows their keys, now that all others have changed.
     pub(crate) async fn add_waiting(&mut self) -> SqlResult<()> {
+        if self.table.is_partitioned() {
+            return self.add_waiting_in_leaves().await;
+        }
         match self.waiting.take() {
             Some(_) if self.is_disturbed() => Err(changed_meanwhile("updated")),
             Some(waiting) => Box::pin(self.add_all(*waiting)).await,
@@ -538,6 +552,9 @@ impl Writer<'_> {
 
     /// Deletes rows, which may have further columns.
     pub(crate) async fn delete(&mut self, rows: &[Row]) -> SqlResult<()> {
+        if self.table.is_partitioned() {
+            return self.delete_routed(rows).await;
+        }
         if self.is_disturbed() {
             let old = rows.iter().map(Vec::as_slice).collect();
             boxed(|| self.require_unchanged(old, None, "deleted")).await?;

@@ -42,7 +42,10 @@ impl Writer<'_> {
     /// routine sees its rows before that.
     pub(crate) fn assume_epochs(&self, input: &Plan, results: &Results<'_>) -> bool {
         let is_observed = self.has_waiting_checks || results.has_policies() || self.before_rows().is_some();
-        !is_observed && self.run.committed.is_none() && self.run.sequence_calls().assume_epochs(input)
+        !is_observed
+            && !self.table.is_partitioned()
+            && self.run.committed.is_none()
+            && self.run.sequence_calls().assume_epochs(input)
     }
 
     /// Comes after such an INSERT. Returns whether it has taken void values, and so has written
@@ -63,6 +66,9 @@ impl Writer<'_> {
         results: &mut Results<'_>,
     ) -> SqlResult<()> {
         self.run.expect_rows(rows.len());
+        if self.table.is_partitioned() {
+            return self.insert_routed(rows, conflict, results).await;
+        }
         match self.before_rows().is_some() {
             true => Box::pin(self.insert_singly(rows, conflict, results)).await,
             false => self.insert_chunk(rows, conflict, None, results).await,
@@ -70,7 +76,7 @@ impl Writer<'_> {
     }
 
     /// The same after the BEFORE triggers. `free`: unique keys that need not be read, once.
-    pub(super) async fn insert_chunk(
+    pub(crate) async fn insert_chunk(
         &mut self,
         mut rows: Vec<Row>,
         conflict: Option<&OnConflict>,
@@ -406,8 +412,8 @@ impl Writer<'_> {
         // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
         let mode = meridian_types::LockMode::ForNoKeyUpdate;
         run.enforce_row(key.clone(), mode);
-        let is_assigned = |position: usize| update.set.iter().any(|(at, _)| *at == position);
-        if !self.key_columns().any(is_assigned) {
+        let assigned = self.own_positions(update.set.iter().map(|(position, _)| *position).collect());
+        if !self.key_columns().any(|position| assigned.contains(&position)) {
             run.reach_row(&key, mode, false);
         }
         let stored = match holders.get(&key) {
@@ -443,7 +449,7 @@ impl Writer<'_> {
         if run.snapshot.has_written(&key).await? {
             return Ok(None);
         }
-        let assigned: Vec<usize> = update.set.iter().map(|(position, _)| *position).collect();
+
         let (new_key, indexes, mut claimed) = (self.key(&new)?, self.changed_indexes(&assigned), Vec::new());
         for (row, key, is_new) in [(&old, &key, false), (&new, &new_key, true)] {
             // No row is updated twice, so its value does not matter.
@@ -474,7 +480,10 @@ impl Writer<'_> {
         update: &ConflictUpdate,
         results: &Results<'_>,
     ) -> SqlResult<Option<Row>> {
-        let mut both: Row = old.iter().cloned().chain(excluded).collect();
+        let mut both: Row = match self.member() {
+            Some(_) => [self.as_named(old), self.as_named(&excluded)].concat(),
+            None => old.iter().cloned().chain(excluded).collect(),
+        };
         if let Some(filter) = &update.filter
             && !self.run.holds(filter, &both, &self.env).await?
         {
@@ -487,6 +496,13 @@ impl Writer<'_> {
             both.push(value);
         }
         drop(scratch);
-        self.assigned(&both, &update.set, results).await
+        let Some(member) = self.member() else {
+            return self.assigned(&both, &update.set, results).await;
+        };
+        let mut new = both[..member.root.columns.len()].to_vec();
+        for (position, value) in &update.set {
+            new[*position] = self.run.eval(value, &both, &self.env).await?;
+        }
+        self.updated_row(old, self.as_own(&new), Some(results)).await
     }
 }

@@ -18,7 +18,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 use self::lost_columns::LostColumns;
 pub use self::net_changes::NetPass;
 use super::Writer;
-use crate::foreign_keys::{positions, values};
+use crate::foreign_keys::{referenced_in, values};
 use crate::key_types::unpad;
 use crate::referential_actions::is_identical;
 use crate::rows::Entry;
@@ -220,7 +220,7 @@ impl<'r> Refit<'r> {
         let (table, catalog) = (self.writer.table.clone(), self.writer.env.catalog.clone());
         let queued = self.writer.checks.len();
         for (child, key) in catalog.references_to(table.oid) {
-            let referenced = positions(&table, &key.to_columns);
+            let (named, referenced) = referenced_in(&table, key, &catalog);
             let mut gone = values(old, &referenced);
             if self
                 .earlier
@@ -230,7 +230,7 @@ impl<'r> Refit<'r> {
                 && !gone.iter().any(Datum::is_null)
                 && new.is_none_or(|new| !is_identical(&gone, &values(new, &referenced)))
             {
-                unpad(&table, key, &mut gone);
+                unpad(named, key, &mut gone);
                 let check = PendingCheck::new(CheckKind::Children, (child.oid, key.oid), gone);
                 self.writer.checks.push(check);
             }

@@ -44,7 +44,12 @@ impl<'a> Results<'a> {
         writer: &Writer<'_>,
     ) -> SqlResult<()> {
         for check in self.check_options {
-            if check.policy != Some(stage) || writer.run.holds(&check.condition, row, &writer.env).await? {
+            if check.policy != Some(stage)
+                || writer
+                    .run
+                    .holds(&check.condition, &writer.as_named(row), &writer.env)
+                    .await?
+            {
                 continue;
             }
             let name = match check.name.as_str() {
@@ -56,7 +61,7 @@ impl<'a> Results<'a> {
                 PolicyStage::Conflict => ("new", " (USING expression)"),
                 PolicyStage::MergeUpdate | PolicyStage::MergeDelete => ("target", " (USING expression)"),
             };
-            let table = &writer.table.name;
+            let table = &writer.member().map_or(&writer.table, |member| &member.root).name;
             let what =
                 format!("{which} row violates row-level security policy{name}{part} for table \"{table}\"");
             return Err(refusal(&writer.env.context, what));
@@ -67,7 +72,12 @@ impl<'a> Results<'a> {
     /// WITH CHECK OPTION.
     pub(crate) async fn check_views(&self, row: &Row, writer: &Writer<'_>) -> SqlResult<()> {
         for check in self.check_options {
-            if check.policy.is_none() && !writer.run.holds(&check.condition, row, &writer.env).await? {
+            if check.policy.is_none()
+                && !writer
+                    .run
+                    .holds(&check.condition, &writer.as_named(row), &writer.env)
+                    .await?
+            {
                 let message = format!("new row violates check option for view \"{}\"", check.name);
                 return Err(writer.failing(state::WITH_CHECK_OPTION_VIOLATION, message, row));
             }
@@ -93,6 +103,9 @@ impl<'a> Results<'a> {
     pub(crate) fn add(&mut self, row: impl FnOnce() -> Row, writer: &Writer<'_>) -> SqlResult<()> {
         self.count += 1;
         match &mut self.returned {
+            Some(returned) if writer.member().is_some() => {
+                returned.push(writer.as_named(&row()).into_owned(), writer.run, &writer.env)
+            }
             Some(returned) => returned.push(row(), writer.run, &writer.env),
             None => Ok(()),
         }

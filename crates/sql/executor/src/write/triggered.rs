@@ -40,8 +40,33 @@ impl Writer<'_> {
             .filter(|triggers| triggers.fire_before_rows())
     }
 
-    /// Fires BEFORE UPDATE, and completes the row. `None`: a trigger skips it.
+    /// Whether a trigger fires before rows, here or in a partition that it has reached.
+    pub(crate) fn fires_before_rows(&self) -> bool {
+        self.before_rows().is_some() || self.leaves().any(|leaf| leaf.before_rows().is_some())
+    }
+
+    /// Fires BEFORE UPDATE, and completes and checks the row. `None`: a trigger skips it.
     pub(crate) async fn updated_row(
+        &self,
+        old: &[Datum],
+        new: Row,
+        results: Option<&Results<'_>>,
+    ) -> SqlResult<Option<Row>> {
+        if self.table.is_partitioned() {
+            return Box::pin(self.updated_in_leaf(old, new, results)).await;
+        }
+        let new = self.triggered_row(old, new, results).await?;
+        if let Some(new) = &new {
+            if self.partitions.is_some() {
+                self.require_stay(new)?;
+            }
+            self.check_constraints(new)?;
+        }
+        Ok(new)
+    }
+
+    /// The same without the constraints.
+    pub(crate) async fn triggered_row(
         &self,
         old: &[Datum],
         mut new: Row,
@@ -62,11 +87,14 @@ impl Writer<'_> {
         if let Some(results) = results.filter(|results| results.has_policies()) {
             Box::pin(results.check_policies(PolicyStage::Update, &new, self)).await?;
         }
-        self.check_constraints(&new).map(|()| Some(new))
+        Ok(Some(new))
     }
 
     /// Fires BEFORE DELETE, and returns whether the row is to be deleted.
     pub(crate) async fn may_delete(&self, old: &[Datum]) -> SqlResult<bool> {
+        if self.table.is_partitioned() {
+            return self.may_delete_in_leaf(old).await;
+        }
         let Some(triggers) = self.before_rows() else {
             return Ok(true);
         };
@@ -97,7 +125,8 @@ impl Writer<'_> {
 
     /// Deletes the rows that no trigger spares, and returns them.
     pub(crate) async fn delete_unspared(&mut self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
-        if self.before_rows().is_none() && !self.is_row_by_row {
+        self.open_homes(&rows).await?;
+        if !self.fires_before_rows() && !self.is_row_by_row {
             return self.delete(&rows).await.map(|()| rows);
         }
         let mut deleted = Vec::new();
@@ -129,6 +158,9 @@ impl Writer<'_> {
         new: Option<&Row>,
         place: Place,
     ) -> SqlResult<()> {
+        if self.partitions.is_some() {
+            self.capture_for_statement(event, [old, new])?;
+        }
         let Some(triggers) = &self.triggers else {
             return Ok(());
         };

@@ -108,6 +108,10 @@ impl Table {
         table.comment = None;
         table.part_comments.clear();
         table.options.clear();
+        // A writer checks the versions of the partitions that it uses.
+        if let Some(key) = &mut table.partition_key {
+            key.revision = 0;
+        }
         for column in &mut table.columns {
             column.acl = Acl::default();
             column.comment = None;
@@ -159,6 +163,7 @@ impl Catalog {
         // A migration may rename a table to stop its writers, and copy it in a later transaction.
         if is_named && (old.schema, &old.name) != (new.schema, &new.name)
             || old.storage != new.storage
+            || old.partition_of != new.partition_of
             || old
                 .indexes
                 .iter()
@@ -309,6 +314,7 @@ fn has_same_entries(old: &Index, new: &Index) -> bool {
         replaces: old.replaces,
         is_constraint: old.is_constraint,
         is_primary: old.is_primary,
+        inherited_from: old.inherited_from,
         ..new.clone()
     };
     if old.replaces != new.replaces {

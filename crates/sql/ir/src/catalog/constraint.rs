@@ -55,6 +55,9 @@ pub struct ForeignKey {
     /// The ids of the columns that ON DELETE SET NULL or SET DEFAULT sets. Empty: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_delete_columns: Vec<u32>,
+    /// In a partition, the parent's foreign key for which it stands.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_from: Option<Oid>,
 }
 
 impl ForeignKey {

@@ -37,6 +37,14 @@ impl Search {
         }
     }
 
+    /// For only the last of its values.
+    pub(super) fn only_last(self) -> Self {
+        Self {
+            wants_only_last: true,
+            ..self
+        }
+    }
+
     /// For the values of one term.
     pub(super) fn of(term: Term) -> Self {
         Self::between(term.clone(), term)
@@ -118,11 +126,7 @@ impl Contents {
 
     /// The highest value of a term.
     pub(super) fn last(&self, term: Term) -> Option<Oid> {
-        let search = Search {
-            wants_only_last: true,
-            ..Search::of(term)
-        };
-        self.search(search).pop()
+        self.search(Search::of(term).only_last()).pop()
     }
 
     /// The highest term of the index up to this one.

@@ -19,7 +19,7 @@ impl Catalog {
     pub fn possible_dependents(&self, on: impl IntoIterator<Item = Oid>) -> Vec<&Arc<Object>> {
         let search = |term| self.contents.search(Search::of(term));
         let (mut pending, mut found) = (Vec::from_iter(on), BTreeSet::new());
-        let mut terms = BTreeSet::new();
+        let (mut terms, mut partitions) = (BTreeSet::new(), Vec::new());
         while let Some(oid) = pending.pop() {
             let Some(carrier) = self.object(oid).filter(|_| found.insert(oid)) else {
                 continue;
@@ -34,10 +34,13 @@ impl Catalog {
                 terms.insert(Term::Group(Group::Inverted));
             }
             terms.extend([Term::Uses(oid), Term::References(oid), Term::InSchema(oid)]);
+            if carrier.as_table().is_some_and(Table::is_partitioned) {
+                partitions.extend(self.partitions(oid).into_iter().map(|table| table.oid));
+            }
             let types = std::iter::once(oid).chain(carrier.stored_array());
             pending.extend(types.map(Term::UsesType).flat_map(search));
         }
-        found.extend(terms.into_iter().flat_map(search));
+        found.extend(terms.into_iter().flat_map(search).chain(partitions));
         found.into_iter().filter_map(|oid| self.object(oid)).collect()
     }
 

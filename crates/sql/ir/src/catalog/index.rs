@@ -79,6 +79,9 @@ pub struct Index {
     /// REPLICA IDENTITY USING INDEX.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_replica_identity: bool,
+    /// In a partition, the parent's index to which it is attached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_from: Option<Oid>,
 }
 
 /// The access methods whose indexes are inverted ones. They differ only in their operator classes.

@@ -3,6 +3,7 @@
 use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
+use super::partition::{PartitionKey, PartitionOf};
 use super::stored::is_false;
 use super::{Check, Column, ForeignKey, Index, Materialized, RowSecurity, stored_name};
 use crate::acl::Acl;
@@ -74,6 +75,12 @@ pub struct Table {
     /// REPLICA IDENTITY, as the letter of `relreplident`, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_identity: Option<char>,
+    /// PARTITION BY.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_key: Option<Box<PartitionKey>>,
+    /// PARTITION OF.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_of: Option<Box<PartitionOf>>,
 }
 
 /// A comment on an index or a constraint of a table.

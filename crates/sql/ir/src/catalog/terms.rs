@@ -39,6 +39,10 @@ pub(super) enum Term {
     Uses(Oid),
     /// The table to which a foreign key refers.
     References(Oid),
+    /// The parent of a partition, and a [slot](super::partition::Bound::slots) of its bound.
+    Partition(Oid, Vec<u8>),
+    /// The parent of a partition that is partitioned itself.
+    Subpartitioned(Oid),
     /// An enum, a domain, an array of one, or the object that defines any other type.
     UsesType(Oid),
     /// An extension whose types, functions or views the object may use.
@@ -90,6 +94,15 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
             terms.extend([Term::Relation(name, schema), Term::Storage(table.storage)]);
             terms.extend(table.constraints().map(|(name, _)| constraint(name)));
             terms.extend(table.foreign_keys.iter().map(|key| Term::References(key.to)));
+            if let Some(of) = &table.partition_of {
+                terms.extend(
+                    of.bound
+                        .slots()
+                        .into_iter()
+                        .map(|slot| Term::Partition(of.parent, slot)),
+                );
+                terms.extend(table.is_partitioned().then_some(Term::Subpartitioned(of.parent)));
+            }
             if table.indexes.iter().any(Index::is_inverted) {
                 terms.push(Term::Group(Group::Inverted));
             }
@@ -180,6 +193,7 @@ impl Object {
             Self::Table(table) => {
                 all.extend(table.checks.iter().map(|check| &check.condition));
                 all.extend(table.indexes.iter().flat_map(Index::expressions));
+                all.extend(table.partition_key.iter().flat_map(|key| key.expressions()));
                 all.extend(table.row_security.conditions());
                 all.extend(table.materialized.iter().map(|view| &view.query));
             }

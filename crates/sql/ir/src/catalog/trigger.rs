@@ -46,6 +46,9 @@ pub struct Trigger {
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
+    /// In a partition, the parent's trigger of which it is a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_from: Option<Oid>,
 }
 
 /// The function of a trigger.

@@ -83,7 +83,8 @@ impl TableRules {
     /// The positions of the old row's columns that are needed for constraints, indexes and events.
     /// `assigned`: those to which an UPDATE gives values; `None` for DELETE.
     pub fn needed_columns(&self, table: &Table, assigned: Option<&[usize]>) -> Vec<usize> {
-        if table.triggers.iter().any(Trigger::sees_rows) {
+        // A partition may have further rules, and a row may move to another.
+        if table.is_partitioned() || table.triggers.iter().any(Trigger::sees_rows) {
             return (0..table.columns.len()).collect();
         }
         let mut needed = Vec::new();

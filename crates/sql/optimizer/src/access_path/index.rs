@@ -151,7 +151,11 @@ impl Planner<'_> {
             &self.restrictions,
             &request.wanted.order,
         ));
-        path.scan.is_index_only = index.position > 0 && self.is_covered(index, &path.served);
+        // The partitions of a table store their rows under its primary key.
+        let table = &request.scan.table;
+        let holds_rows =
+            table.is_partitioned() && table.indexes.get(index.position).is_some_and(|it| it.is_primary);
+        path.scan.is_index_only = index.position > 0 && (holds_rows || self.is_covered(index, &path.served));
 
         let lists = prefix.iter().map(|found| match &found.test {
             Test::Any(array) => estimator.elements(array),

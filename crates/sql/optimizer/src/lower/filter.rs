@@ -111,7 +111,7 @@ impl Lowering<'_> {
             true => &Wanted::default(),
             false => wanted,
         };
-        let path = access_path::choose(estimator, &Request::new(table, &borrowed, &is_needed, wanted));
+        let mut path = access_path::choose(estimator, &Request::new(table, &borrowed, &is_needed, wanted));
         let has_alternative = table.table.indexes.len() > 1 || self.join_depth > 0;
         if has_alternative && !path.is_single_row() {
             estimator.assume_rows(table, &borrowed);
@@ -120,6 +120,7 @@ impl Lowering<'_> {
         for (offer, position) in offered.zip(conditions.len()..) {
             offer.is_served = path.served.contains(&position);
         }
+        self.plan_partitions(&mut path, table, &Vec::from_iter(&conditions))?;
         let ordered = path.ordered;
         let (scan, conditions) = self.path(path, &columns, conditions, &needed)?;
         let plan = match ordered {
@@ -254,7 +255,7 @@ fn index_or_hash(scan: TableScan, table_rows: impl FnOnce() -> f64) -> Plan {
 /// If a scan only equates columns with plain values: the positions of the columns, and the values.
 fn equalities(scan: &TableScan) -> Option<(Vec<usize>, Vec<Expr>)> {
     let index = scan.table.indexes.get(scan.index)?;
-    if !index.has_all_rows() || scan.range.is_some() || !scan.union.is_empty() {
+    if !index.has_all_rows() || scan.prefix.is_empty() || scan.range.is_some() || !scan.union.is_empty() {
         return None;
     }
     let pair = |(at, key): (usize, &KeyMatch)| match key {

@@ -97,16 +97,17 @@ impl Lowering<'_> {
         let (conditions, wanted) = ([own.as_slice(), joining].concat(), Wanted::default());
         let is_needed = |id| columns.contains(&id);
         let request = Request::new(table, &conditions, &is_needed, &wanted);
-        let Some(path) = access_path::choose_lookup(estimator, request, own.len()) else {
+        let Some(mut path) = access_path::choose_lookup(estimator, request, own.len()) else {
             return Ok(None);
         };
+        self.plan_partitions(&mut path, table, &conditions)?;
         let each = path.repeated(cost::LOOKUP_BATCH) / cost::LOOKUP_BATCH;
         let (mut scan, mut remaining) =
             self.path(path, &table.columns, own.into_iter().cloned().collect(), columns)?;
         condition_order::sort(&mut remaining);
         self.exprs(&mut remaining, &table.columns)?;
         scan.filter = Expr::all(remaining);
-        let is_batched = scan.union.is_empty();
+        let is_batched = scan.union.is_empty() && !(scan.table.is_partitioned() && scan.index == 0);
         let plan = Lowered::new(Plan::Scan(scan), table.columns.clone()).arrange(columns)?;
         Ok(Some((plan, is_batched, each)))
     }

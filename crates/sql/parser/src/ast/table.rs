@@ -18,8 +18,11 @@ pub struct CreateTable {
     pub options: TableOptions,
     /// `OF type`. Its columns only add options to the attributes, and their types mean nothing.
     pub of_type: Option<QualifiedName>,
-    /// A clause of a feature that Meridian lacks: `INHERITS`, `PARTITION BY` or `PARTITION OF`.
-    pub unsupported: Option<&'static str>,
+    /// `PARTITION OF`. Its columns are like those with `of_type`.
+    pub partition_of: Option<Box<BoundTable>>,
+    pub partition_by: Option<PartitionBy>,
+    /// `INHERITS`, which Meridian lacks.
+    pub inherits: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -259,7 +262,12 @@ pub enum TableAction {
     RowSecurity(bool),
     /// `[NO] FORCE ROW LEVEL SECURITY`
     ForceRowSecurity(bool),
-    /// An action of a feature that Meridian lacks, such as `INHERIT` or `ATTACH PARTITION`.
+    /// Always the only action, like the next two.
+    AttachPartition(Box<BoundTable>),
+    /// `ALTER INDEX … ATTACH PARTITION`
+    AttachIndex(QualifiedName),
+    DetachPartition(QualifiedName, DetachMode),
+    /// An action of a feature that Meridian lacks, such as `INHERIT`.
     Unsupported(&'static str),
 }
 

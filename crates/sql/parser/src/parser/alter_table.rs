@@ -7,6 +7,7 @@ use super::Parser;
 use super::constraints::GENERATED;
 use super::statement::ddl;
 use super::unsupported::feature;
+use crate::ast::DetachMode;
 use crate::ast::*;
 
 impl Parser<'_> {
@@ -83,13 +84,18 @@ impl Parser<'_> {
                 TableAction::RenameColumn { from, to }
             }
         } else if (is_table || is_index) && self.eat_phrase("attach partition") {
-            self.qualified_name()?;
-            self.when(is_table, Self::partition_bounds)?;
-            TableAction::Unsupported("ATTACH PARTITION")
+            let name = self.qualified_name()?;
+            match is_table {
+                true => TableAction::AttachPartition(Box::new(self.bound_table(name)?)),
+                false => TableAction::AttachIndex(name),
+            }
         } else if is_table && self.eat_phrase("detach partition") {
-            self.qualified_name()?;
-            self.eat_any(&["concurrently", "finalize"]);
-            TableAction::Unsupported("DETACH PARTITION")
+            let name = self.qualified_name()?;
+            let modes = [
+                ("concurrently", DetachMode::Concurrently),
+                ("finalize", DetachMode::Finalize),
+            ];
+            TableAction::DetachPartition(name, self.choice(&modes).unwrap_or(DetachMode::Plain))
         } else if is_index
             && (self.eat_phrase("depends on extension") || self.eat_phrase("no depends on extension"))
         {

@@ -11,27 +11,22 @@ impl Parser<'_> {
         let if_not_exists = self.eat_phrase("if not exists");
         let name = self.qualified_name()?;
         let of_type = self.after("of", Self::qualified_name)?;
-        let (mut elements, mut unsupported) = (Vec::new(), None);
+        let (mut partition_of, mut inherits) = (None, false);
+        let elements;
         if of_type.is_some() {
             elements = self.optional_tuple(Self::typed_table_element)?;
         } else if self.eat_phrase("partition of") {
-            unsupported = Some("PARTITION OF");
-            self.qualified_name()?;
-            self.when(self.at("("), Self::skip_parentheses)?;
-            self.partition_bounds()?;
+            let parent = self.qualified_name()?;
+            elements = self.optional_tuple(Self::typed_table_element)?;
+            partition_of = Some(Box::new(self.bound_table(parent)?));
         } else if !self.at("(") || self.is_name(1) && matches!(self.peek(2), "," | ")") {
             return self.create_table_as(name, persistence, if_not_exists);
         } else {
             self.advance();
             elements = self.list_until(")", Self::table_element)?;
-            if !self.tuple_after("inherits", Self::qualified_name)?.is_empty() {
-                unsupported = Some("INHERITS");
-            }
+            inherits = !self.tuple_after("inherits", Self::qualified_name)?.is_empty();
         }
-        if self.after("partition by", Self::name)?.is_some() {
-            self.tuple(Self::index_element)?;
-            unsupported = unsupported.or(Some("PARTITION BY"));
-        }
+        let partition_by = self.after("partition by", Self::partition_by)?;
         let options = self.table_options()?;
         Ok(Ddl::CreateTable(CreateTable {
             name,
@@ -40,22 +35,10 @@ impl Parser<'_> {
             elements,
             options,
             of_type,
-            unsupported,
+            partition_of,
+            partition_by,
+            inherits,
         }))
-    }
-
-    /// Checks the syntax only.
-    pub(super) fn partition_bounds(&mut self) -> SqlResult<()> {
-        if self.eat("default") {
-            return Ok(());
-        }
-        self.expect("for values")?;
-        if self.eat("with") {
-            return self.skip_parentheses();
-        }
-        let is_list = self.tuple_after("from", Self::expr)?.is_empty();
-        self.expect(if is_list { "in" } else { "to" })?;
-        self.tuple(Self::expr).map(drop)
     }
 
     fn create_table_as(

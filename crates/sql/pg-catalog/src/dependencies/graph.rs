@@ -47,7 +47,13 @@ impl<'a> Graph<'a> {
                 self.load(user);
             }
         }
-        self.dependents.get(&target).cloned().unwrap_or_default()
+        let mut found = self.dependents.get(&target).cloned().unwrap_or_default();
+        if let Target::Object(oid) = target
+            && let Some(table) = self.env.catalog.table(oid)
+        {
+            found.extend(super::partitions::of_references(&self.env.catalog, table));
+        }
+        found
     }
 
     /// That of which a target is an internal part.

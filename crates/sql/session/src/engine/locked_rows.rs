@@ -110,7 +110,12 @@ fn table_of(mut plan: &mut Plan) -> Option<&mut Arc<Table>> {
 
 /// A copy of a query for its rechecks, if its locking clause can be deferred.
 pub(super) fn query_to_recheck(query: &mut Query) -> Option<Arc<Query>> {
-    (can_recheck(&mut query.plan) || can_skip_changes(&query.plan)).then(|| Arc::new(query.clone()))
+    let mut has_partitions = false;
+    query
+        .plan
+        .visit(&mut |plan| has_partitions |= matches!(plan, Plan::Scan(table, _) if table.is_partitioned()));
+    (!has_partitions && (can_recheck(&mut query.plan) || can_skip_changes(&query.plan)))
+        .then(|| Arc::new(query.clone()))
 }
 
 /// Whether each result depends on its locked row alone, since a recheck would see later writes to

@@ -555,5 +555,6 @@ pub(super) fn new_parents_of<'a>(before: &'a Catalog, table: &Table) -> impl Ite
     let known = before.table(table.oid).map(|old| old.foreign_keys.as_slice());
     let is_new = move |oid| known.unwrap_or_default().iter().all(|key| key.oid != oid);
     let new = table.foreign_keys.iter().filter(move |key| is_new(key.oid));
-    new.filter_map(|key| before.table(key.to))
+    let named = new.filter_map(|key| before.table(key.to));
+    named.flat_map(|parent| before.descendants(parent).into_iter().chain([parent]))
 }

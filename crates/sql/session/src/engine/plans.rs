@@ -470,6 +470,12 @@ impl Definitions for StoredDefinitions {
         })
     }
 
+    fn expression(&self, text: &str, table: &Table, env: &Env) -> SqlResult<Expr> {
+        let bound = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new())
+            .stored_expression(text, table)?;
+        optimize_expr(bound, &env.context, &env.catalog)
+    }
+
     fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr> {
         let bound = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new())
             .default(table, column)?;

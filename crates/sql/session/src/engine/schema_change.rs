@@ -360,6 +360,17 @@ fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
     Ok(match ddl {
         ast::Ddl::CreateIndex(create) if create.concurrently => Some("CREATE INDEX CONCURRENTLY"),
         ast::Ddl::Drop(drop) if drop.concurrently => Some("DROP INDEX CONCURRENTLY"),
+        ast::Ddl::AlterTable(alter)
+            if matches!(
+                alter.actions[..],
+                [ast::TableAction::DetachPartition(
+                    _,
+                    ast::DetachMode::Concurrently
+                )]
+            ) =>
+        {
+            Some("ALTER TABLE ... DETACH CONCURRENTLY")
+        }
         ast::Ddl::Reindex(reindex) => {
             let option = reindex
                 .options

@@ -55,6 +55,7 @@ fn is_plain_write(modify: &Modify) -> bool {
     let has_known_keys = matches!(modify.operation, Operation::Update(_) | Operation::Delete)
         || !modify.table.columns.iter().any(|column| column.is_hidden);
     has_known_keys
+        && !modify.table.is_partitioned()
         && modify.mode == WriteMode::Chunks
         && modify.table.triggers.is_empty()
         && modify.rules.exclusions.is_empty()

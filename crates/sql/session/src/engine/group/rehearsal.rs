@@ -238,6 +238,10 @@ impl Definitions for NoActions {
         Err(not_plain())
     }
 
+    fn expression(&self, _text: &str, _table: &Table, _env: &Env) -> SqlResult<Expr> {
+        Err(not_plain())
+    }
+
     fn default(&self, _table: &Table, _column: &Column, _env: &Env) -> SqlResult<Expr> {
         Err(not_plain())
     }

@@ -163,9 +163,7 @@ impl Checker<'_> {
             .zip(wanted.chunks(BATCH_ROWS))
             .collect();
         while let Some((referring, wanted)) = parts.pop() {
-            let orphan = self
-                .run
-                .first_orphan((table, parent), key, wanted, false, &env.context);
+            let orphan = self.run.first_orphan((table, parent), key, wanted, false, env);
             let Some(at) = orphan.await? else { continue };
             let what = format!(
                 "the constraint {} finds no row in the table {}",

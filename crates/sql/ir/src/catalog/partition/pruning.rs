@@ -1,0 +1,152 @@
+//! Partition pruning: which partitions of a table can have rows with certain values of its key.
+
+use meridian_sql_types::{Context, Datum, SqlResult};
+
+use super::bound::{Bound, MAX, VALUE};
+use super::{KeyPart, PartitionKey, Strategy};
+use crate::catalog::{Catalog, Table};
+
+/// Lists for several parts of a key multiply. They are used together up to so many combinations.
+const MAX_COMBINATIONS: usize = 10_000;
+
+/// What is known of the values of one part of a key.
+#[derive(Clone, Debug, Default)]
+pub struct Allowed {
+    /// They are among these, of which one may be NULL.
+    pub among: Option<Vec<Datum>>,
+    /// Values that they exceed, and whether they may also equal each. None is NULL.
+    pub lower: Vec<(Datum, bool)>,
+    /// Likewise, values that they stay below.
+    pub upper: Vec<(Datum, bool)>,
+    /// They are not NULL.
+    pub is_not_null: bool,
+}
+
+impl Allowed {
+    fn may_be_null(&self) -> bool {
+        let is_listed = |values: &Vec<Datum>| values.iter().any(Datum::is_null);
+        !self.is_not_null
+            && self.lower.is_empty()
+            && self.upper.is_empty()
+            && self.among.as_ref().is_none_or(is_listed)
+    }
+
+    /// The points under a prefix that are within its limits: the first one, and one after the last.
+    fn interval(&self, part: &KeyPart, prefix: &[u8], context: &Context) -> SqlResult<(Vec<u8>, Vec<u8>)> {
+        let (mut from, mut to) = ([prefix, &[VALUE]].concat(), [prefix, &[MAX]].concat());
+        // The limits come from comparisons of bytes, which say nothing about such an order.
+        if part.ordered_by.is_some() {
+            return Ok((from, to));
+        }
+        let edge = |value: &Datum, is_after: bool| -> SqlResult<Vec<u8>> {
+            let mut edge = [prefix, &[VALUE], &part.encode(value, context)?].concat();
+            edge.extend(is_after.then_some(MAX));
+            Ok(edge)
+        };
+        for (value, is_included) in &self.lower {
+            from = from.max(edge(value, !is_included)?);
+        }
+        for (value, is_included) in &self.upper {
+            to = to.min(edge(value, *is_included)?);
+        }
+        Ok((from, to))
+    }
+}
+
+/// The combinations of the values of the first parts, as long as each has a list.
+fn combinations(allowed: &[Allowed]) -> Vec<Vec<Datum>> {
+    let mut all = vec![Vec::new()];
+    for values in allowed.iter().map_while(|part| part.among.as_ref()) {
+        if all.len() > 1 && all.len().saturating_mul(values.len()) > MAX_COMBINATIONS {
+            break;
+        }
+        let extended = |known: &Vec<Datum>| {
+            Vec::from_iter(
+                values
+                    .iter()
+                    .map(|value| [known, std::slice::from_ref(value)].concat()),
+            )
+        };
+        all = all.iter().flat_map(extended).collect();
+    }
+    all
+}
+
+impl Catalog {
+    /// At least the partitions of a table that have rows with such values, one for each part of its
+    /// key. They come in any order, perhaps repeatedly. `None`: nothing can be left out.
+    pub fn prune(
+        &self,
+        parent: &Table,
+        allowed: &[Allowed],
+        context: &Context,
+    ) -> SqlResult<Option<Vec<&Table>>> {
+        let (Some(key), Some(first)) = (&parent.partition_key, allowed.first()) else {
+            return Ok(None);
+        };
+        let mut found = Vec::new();
+        for values in combinations(allowed) {
+            match key.strategy {
+                _ if values.len() == key.parts.len() => {
+                    found.extend(self.partition_for(parent, &values, context)?)
+                }
+                Strategy::Hash => return Ok(None),
+                _ if values.is_empty() && first.may_be_null() => return Ok(None),
+                Strategy::List => {
+                    let Some(part) = key.parts.first() else { continue };
+                    let (from, to) = first.interval(part, &[], context)?;
+                    let is_before_end = |table: &&Table| {
+                        let slots = table.bound().map(Bound::slots).unwrap_or_default();
+                        slots.iter().any(|slot| from <= *slot && *slot < to)
+                    };
+                    let between = self.partitions_between(parent.oid, from.clone(), to.clone());
+                    found.extend(between.into_iter().filter(is_before_end));
+                    found.extend(self.default_partition(parent.oid).filter(|_| from < to));
+                }
+                Strategy::Range => self.add_ranges((parent, key), &values, allowed, context, &mut found)?,
+            }
+        }
+        Ok(Some(found))
+    }
+
+    /// Adds the range partitions for rows whose key begins with these values, which are not all.
+    fn add_ranges<'a>(
+        &'a self,
+        (parent, key): (&Table, &PartitionKey),
+        values: &[Datum],
+        allowed: &[Allowed],
+        context: &Context,
+        found: &mut Vec<&'a Table>,
+    ) -> SqlResult<()> {
+        let (default, rest) = (self.default_partition(parent.oid), &allowed[values.len()..]);
+        let (Some(part), Some(next), false) = (
+            key.parts.get(values.len()),
+            rest.first(),
+            values.iter().any(Datum::is_null),
+        ) else {
+            found.extend(default);
+            return Ok(());
+        };
+        let mut prefix = Vec::new();
+        for (part, value) in key.parts.iter().zip(values) {
+            prefix.push(VALUE);
+            prefix.extend(part.encode(value, context)?);
+        }
+        let (mut from, to) = next.interval(part, &prefix, context)?;
+        if from >= to {
+            return Ok(());
+        }
+        // A point has a value for the next part too, so it lies above a MINVALUE there.
+        from.extend((rest.len() > 1 && from.len() > prefix.len() + 1).then_some(VALUE));
+        let within = self.partitions_within(parent.oid, &from, &to);
+        let mut covered = from;
+        for (start, end) in within.iter().filter_map(|table| table.bound()?.ends()) {
+            if start <= covered {
+                covered = end;
+            }
+        }
+        found.extend(within);
+        found.extend(default.filter(|_| covered < to || rest.iter().any(Allowed::may_be_null)));
+        Ok(())
+    }
+}

@@ -5,8 +5,8 @@ the names and types of columns, command tags and SQLSTATEs must be equal. A scri
 difference is shrunk and printed.
 
 Odd seeds try all of the language on a dozen rows, and even seeds the planner on a few hundred. But
-every fifth seed tries volatile and table-reading functions, with triggers and policies. The seed
-also chooses one of the `MODES` of Meridian.
+every fifth seed tries volatile and table-reading functions, with triggers and policies. Of the
+others, every third has partitioned tables. The seed also chooses one of the `MODES` of Meridian.
 
 Only statements with a defined result are generated:
 

@@ -4,6 +4,7 @@ from itertools import count
 
 from . import vocabulary
 from .expressions import Dice, Expressions
+from .partitions import Partitions
 from .queries import Queries
 from .schema import Column, Relation
 from .tree import Node, Sql, descendants, optional, sequence, some_of
@@ -48,7 +49,7 @@ class Definitions:
             f"CONSTRAINT {name} CHECK (id < 10 OR ", self._expressions.condition(table.scope()), ")"
         )
 
-    def table(self, others: list[Relation]) -> Node:
+    def table(self, others: list[Relation], partitions: Partitions | None) -> Node:
         dice = self._dice
         made = [self._column(initial) for initial in "cu" + "c" * dice.randrange(4)]
         table = Relation(self._name("t"), (Column("id", "int"), *(column for column, _ in made)))
@@ -79,7 +80,8 @@ class Definitions:
             elements.append(
                 f"UNIQUE {dice.pick('', 'NULLS NOT DISTINCT ')}({table.columns[2].name})"
             )
-        return sequence(f"CREATE TABLE {table.name} (", some_of(elements), ")")
+        clause = partitions.clause(table.columns[:1]) if partitions else ""
+        return sequence(f"CREATE TABLE {table.name} (", some_of(elements), ")", clause)
 
     def index(self, table: Relation) -> Node:
         dice, name = self._dice, self._name("i")

@@ -4,6 +4,7 @@ from itertools import count
 
 from . import vocabulary
 from .expressions import Dice, Expressions
+from .partitions import Partitions
 from .schema import Column, Relation
 from .tree import Node, Sql, commas, optional, sequence, some_of
 
@@ -41,7 +42,7 @@ class LargeTables:
         self._numbers = count(10)
         self._rows: dict[str, Node] = {}
 
-    def table(self) -> Node:
+    def table(self, partitions: Partitions | None) -> Node:
         dice, size = self._dice, SIZES[len(self._rows)]
         name, unique = f"t{next(self._numbers)}", f"u{next(self._numbers)}"
         types = ["int", *(self._expressions.type([]) for _ in range(dice.randint(2, 4)))]
@@ -67,7 +68,18 @@ class LargeTables:
             *parts,
             ") i ORDER BY i ON CONFLICT DO NOTHING",
         )
-        return sequence(f"CREATE TABLE {name} (", commas([*elements, dice.choice(keys)]), ")")
+        key, clause = dice.choice(keys), ""
+        if partitions and dice.chance(0.3):
+            clause = partitions.clause([Column("id", "int")])
+        elif partitions:
+            # A unique key has all columns of the partition keys, and so allows no expression there.
+            offered = dice.subset(columns, 3)
+            key = f"UNIQUE NULLS NOT DISTINCT (id, {', '.join(it.name for it in offered)})"
+            if dice.chance(0.2):
+                key = "CHECK (true)"
+                offered.append(Column(f"({columns[0].name} % 3)", "int"))
+            clause = partitions.clause(offered)
+        return sequence(f"CREATE TABLE {name} (", commas([*elements, key]), ")", clause)
 
     def rows(self, table: Relation) -> Node:
         """Inserts those of the table's first rows that are missing."""

@@ -71,6 +71,7 @@ def read_indexes(postgres: Server) -> list[Index]:
         FROM pg_index JOIN pg_class c ON c.oid = indexrelid
             JOIN pg_attribute ON attrelid = indexrelid JOIN pg_type t ON t.oid = atttypid
         WHERE relnamespace = current_schema::regnamespace AND attnum <= indnkeyatts
+            AND NOT (SELECT relispartition FROM pg_class WHERE oid = indrelid)
         ORDER BY 1, attnum""")
     rows = [[value or "" for value in row] for row in answer.rows]
     return [
@@ -87,7 +88,8 @@ def read_relations(postgres: Server) -> list[Relation]:
     answer = postgres.require("""
         SELECT relname, attname, typname
         FROM pg_class c JOIN pg_attribute ON attrelid = c.oid JOIN pg_type t ON t.oid = atttypid
-        WHERE relnamespace = current_schema::regnamespace AND relkind IN ('r', 'v') AND attnum > 0
+        WHERE relnamespace = current_schema::regnamespace AND relkind IN ('r', 'p', 'v')
+            AND attnum > 0
         ORDER BY relname, attnum""")
     rows = [[value or "" for value in row] for row in answer.rows]
     return [

@@ -9,6 +9,7 @@ from .calls import SETUP, Calls
 from .definitions import Definitions
 from .expressions import Dice, Expressions
 from .large import SIZES, LargeTables
+from .partitions import Partitions
 from .plans import Plans
 from .queries import Queries
 from .schema import Index, Relation, read_indexes, read_relations
@@ -44,6 +45,7 @@ class Script:
         self._definitions = Definitions(self._dice)
         self._relations: list[Relation] = []
         self._savepoints = 0
+        self._partitions = Partitions(self._dice, postgres) if seed % 3 == 0 else None
 
     @property
     def _tables(self) -> list[Relation]:
@@ -70,13 +72,20 @@ class Script:
 
     def _new_table(self) -> Iterator[Statement]:
         old = self._tables
-        yield from self._change(self._definitions.table(old))
+        yield from self._change(self._definitions.table(old, self._partitions))
         for table in self._tables:
             if table not in old:
+                yield from self._add_partitions(table)
                 for _ in range(self._dice.randrange(3)):
                     yield Statement(self._definitions.index(table))
                 for rows in (1, 4, 4, 4):
                     yield Writes(self._dice, table, self._relations).load(rows)
+
+    def _add_partitions(self, table: Relation) -> Iterator[Statement]:
+        # A failure would end a transaction block, and with it the table.
+        if self._partitions and self._postgres.status == TransactionStatus.IDLE:
+            for sql in self._partitions.of(table.name, [column.name for column in table.columns]):
+                yield from self._change(sql)
 
     def _step(self, table: Relation) -> Iterator[Statement]:
         dice, relations = self._dice, self._relations
@@ -165,8 +174,9 @@ class PlannerScript(Script):
             self._indexes = read_indexes(self._postgres)
 
     def _new_table(self) -> Iterator[Statement]:
-        yield from self._change(self._large.table())
+        yield from self._change(self._large.table(self._partitions))
         table = self._tables[-1]
+        yield from self._add_partitions(table)
         # Indexes and statistics are made before the rows or after them.
         steps: list[Sql] = [self._large.index(table) for _ in self._dice.times(4)]
         steps += [self._large.rows(table), f"ANALYZE {table.name}"]

@@ -42,11 +42,9 @@ impl Ddl<'_> {
         }
         if *concurrently && let [Target::Index(oid)] = targets[..] {
             self.refuse_inherited(&targets)?;
-            if let Some((_, index)) = self
-                .catalog
-                .index(oid)
-                .filter(|(table, _)| table.is_partitioned())
-            {
+            if let Some((_, index)) = self.catalog.index(oid).filter(|(table, _)| {
+                table.is_partitioned() && !self.catalog.is_temporary_schema(table.schema)
+            }) {
                 return Err(SqlError::no_feature(format!(
                     "cannot drop partitioned index \"{}\" concurrently",
                     index.name

@@ -100,6 +100,23 @@ impl Ddl<'_> {
             trigger.constraint = Some(self.trigger_constraint(&trigger.name, constraint)?);
         }
         let oid = trigger.oid;
+        let partitions = self
+            .catalog
+            .descendants(&table)
+            .into_iter()
+            .filter(|_| *or_replace && trigger.is_for_rows);
+        let namesakes = partitions.flat_map(|partition| {
+            let own = partition
+                .triggers
+                .iter()
+                .filter(|own| own.inherited_from.is_none() && own.constraint.is_none());
+            own.filter(|own| own.name == trigger.name)
+                .map(|own| Target::Trigger(partition.oid, own.oid))
+        });
+        let replaced = Vec::from_iter(namesakes);
+        if !replaced.is_empty() {
+            self.drop_all(&replaced, false).await?;
+        }
         // Partitions have copies only of row triggers.
         if !trigger.is_for_rows && table.triggers.iter().any(|old| old.oid == oid && old.is_for_rows) {
             self.drop_all(&[Target::Trigger(table.oid, oid)], false).await?;

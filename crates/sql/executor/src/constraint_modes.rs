@@ -31,10 +31,15 @@ impl ConstraintModes {
         if check.kind == CheckKind::Restrict {
             return false;
         }
-        let (table, constraint) = check.id;
-        catalog
-            .table(table)
-            .is_some_and(|table| self.is_deferred(table, constraint))
+        let (mut table, mut constraint) = (catalog.table(check.id.0), check.id.1);
+        // The mode of a partitioned table's constraint also holds for its partitions.
+        while let Some(partition) =
+            table.filter(|_| !self.named.is_empty() && !self.named.contains_key(&constraint))
+            && let Some(inherited) = partition.inherited_from(constraint)
+        {
+            (table, constraint) = (catalog.parent_of(partition), inherited);
+        }
+        table.is_some_and(|table| self.is_deferred(table, constraint))
     }
 
     /// Whether a constraint is deferred at present.

@@ -159,7 +159,10 @@ fn column_ids(table: &Table, decoded: &[bool]) -> Vec<u32> {
     let columns = table.columns.iter().zip(decoded);
     let ids = columns.filter_map(|(column, is_decoded)| is_decoded.then_some(column.id));
     // The id 0 says which columns the row knows.
-    [0].into_iter().chain(ids).collect()
+    let mut ids = Vec::from_iter([0].into_iter().chain(ids));
+    // A partition is read with the order of its parent's columns.
+    ids.sort_unstable();
+    ids
 }
 
 impl Projection {

@@ -23,6 +23,11 @@ impl Ddl<'_> {
         attributes: Attributes<'_>,
         exclusion: &ast::Exclusion,
     ) -> SqlResult<Index> {
+        if table.is_partitioned() {
+            return Err(SqlError::no_feature(
+                "exclusion constraints are not supported on partitioned tables",
+            ));
+        }
         let ast::Exclusion {
             access_method,
             elements,

@@ -127,7 +127,7 @@ impl Ddl<'_> {
         Ok(revision)
     }
 
-    fn revise_leaf(&mut self, leaf: Oid, revision: u32) {
+    pub(crate) fn revise_leaf(&mut self, leaf: Oid, revision: u32) {
         if !is_broken(Rule::PartitionBound) {
             self.change_table(leaf, |table| {
                 table

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_ir::catalog::{Event, Table};
+use meridian_sql_ir::catalog::{Event, Table, Timing};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::OnConflict;
 use meridian_sql_types::error::state;
@@ -107,7 +107,13 @@ impl<'r> Writer<'r> {
         match self.member() {
             Some(_) if self.before_rows().is_none() => Ok(()),
             _ if self.fits(row)? => Ok(()),
-            Some(_) => {
+            Some(_)
+                if self
+                    .table
+                    .triggers
+                    .iter()
+                    .any(|it| it.inherited_from.is_some() && it.timing == Timing::Before) =>
+            {
                 let what =
                     "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
                 let schema = self.env.catalog.schema_name(self.table.schema);
@@ -116,7 +122,7 @@ impl<'r> Writer<'r> {
                     self.table.name
                 )))
             }
-            None => Err(self.misfit(row)),
+            _ => Err(self.misfit(row)),
         }
     }
 

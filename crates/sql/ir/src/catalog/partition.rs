@@ -122,6 +122,25 @@ impl Table {
         self.partition_of.as_ref().map(|of| of.parent)
     }
 
+    /// The part of its parent for which its index, foreign key or trigger with this OID stands.
+    pub fn inherited_from(&self, part: Oid) -> Option<Oid> {
+        let indexes = self
+            .indexes
+            .iter()
+            .filter(|index| index.replaces.is_none())
+            .map(|index| (index.oid, index.inherited_from));
+        let keys = self.foreign_keys.iter().map(|key| (key.oid, key.inherited_from));
+        let triggers = self
+            .triggers
+            .iter()
+            .map(|trigger| (trigger.oid, trigger.inherited_from));
+        indexes
+            .chain(keys)
+            .chain(triggers)
+            .find(|(oid, _)| *oid == part)?
+            .1
+    }
+
     /// The position of the locator, if it is partitioned.
     pub fn locator(&self) -> Option<usize> {
         let hidden = || self.columns.iter().position(|column| column.is_hidden);

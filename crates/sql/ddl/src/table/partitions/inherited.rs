@@ -123,26 +123,24 @@ impl Ddl<'_> {
     }
 
     async fn inherit_index(&mut self, table: &mut Table, parent: &Table, index: &Index) -> SqlResult<()> {
-        if table
+        let (wanted, is_partitioned) = (index_for(table, parent, index), table.is_partitioned());
+        let is_free = |own: &Index| {
+            own.inherited_from.is_none()
+                && (is_partitioned || !own.is_building)
+                && (own.is_constraint || !wanted.is_constraint)
+                && is_equivalent(own, &wanted)
+        };
+        let attached = table
             .indexes
             .iter()
-            .any(|own| own.inherited_from == Some(index.oid))
-        {
-            return Ok(());
-        }
-        let wanted = index_for(table, parent, index);
-        let is_free = |own: &&mut Index| {
-            own.inherited_from.is_none() && !own.is_building && (own.is_constraint || !wanted.is_constraint)
+            .position(|own| own.inherited_from == Some(index.oid));
+        let Some(position) = attached.or_else(|| table.indexes.iter().position(is_free)) else {
+            return self.attach_index(table, wanted).await.map(drop);
         };
-        match table
-            .indexes
-            .iter_mut()
-            .filter(is_free)
-            .find(|own| is_equivalent(own, &wanted))
-        {
-            Some(own) => own.inherited_from = Some(index.oid),
-            None => drop(self.attach_index(table, wanted).await?),
-        }
+        let own = &mut table.indexes[position];
+        own.inherited_from = Some(index.oid);
+        // The partitions below get their indexes next, so an invalid one becomes complete.
+        own.is_building &= !is_partitioned;
         Ok(())
     }
 

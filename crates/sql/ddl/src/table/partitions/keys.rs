@@ -142,6 +142,9 @@ fn as_of_partition_key(mut error: SqlError) -> SqlError {
     }
     error.message = error
         .message
+        .replace("an index on a whole row", "a whole row as a partition key");
+    error.message = error
+        .message
         .replace("index expression", "partition key expression");
     error
 }

@@ -227,6 +227,14 @@ impl Ddl<'_> {
         }
         check_in_partitioned(table, action)?;
         let (name, verb) = match action {
+            TableAction::AddConstraint(added)
+                if only && matches!(added.kind, ConstraintKind::ForeignKey(_)) =>
+            {
+                return Err(SqlError::wrong_object(format!(
+                    "cannot use ONLY for foreign key on partitioned table \"{}\"",
+                    table.name
+                )));
+            }
             _ if only && self.catalog.has_partitions(table.oid) && must_recurse(table, action) => {
                 return Err(invalid_table("this change must be made in the partitions too")
                     .hint("Do not specify the ONLY keyword."));
@@ -329,10 +337,7 @@ fn must_recurse(table: &Table, action: &TableAction) -> bool {
             action,
             ColumnAction::SetType { .. } | ColumnAction::DropNotNull | ColumnAction::DropExpression { .. }
         ),
-        TableAction::AddConstraint(added) => matches!(
-            added.kind,
-            ConstraintKind::Check { .. } | ConstraintKind::ForeignKey(_)
-        ),
+        TableAction::AddConstraint(added) => matches!(added.kind, ConstraintKind::Check { .. }),
         TableAction::RenameConstraint { from: name, .. }
         | TableAction::ValidateConstraint(name)
         | TableAction::DropConstraint { name, .. } => is_check(&name.value),

@@ -207,6 +207,7 @@ impl<'a> Ddl<'a> {
             ddl.run.transaction.locks.note_validation(mark, is_routine);
         }
         Box::pin(ddl.follow_types()).await?;
+        Box::pin(ddl.republish_partitions()).await?;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
         ddl.store(Some(tree)).await?;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_executor::slots::Listing;
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, unknown_publication};
+use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, unknown_publication};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
@@ -192,6 +192,43 @@ impl Ddl<'_> {
         Ok(())
     }
 
+    /// The events of a partition depend on the schemas, names and replica identities of its
+    /// ancestors, but its writers check only its own version. So it gets a new revision with them.
+    pub(super) async fn republish_partitions(&mut self) -> SqlResult<()> {
+        if self.changed.is_empty() || self.catalog.publications().is_empty() {
+            return Ok(());
+        }
+        let sent = |table: &Table| {
+            let key = table.identity_index().map(|index| index.column_ids());
+            (table.schema, table.name.clone(), table.replica_identity, key)
+        };
+        let (before, catalog, mut leaves) = (&self.before, &self.catalog, BTreeSet::new());
+        for new in catalog
+            .differing_tables(before)
+            .filter(|table| table.is_partitioned())
+        {
+            if before.table(new.oid).is_some_and(|old| sent(old) != sent(new)) {
+                let is_published = |leaf: &&Table| {
+                    [&**before, catalog]
+                        .iter()
+                        .any(|it| !it.publications_of(leaf).is_empty())
+                };
+                leaves.extend(
+                    catalog
+                        .leaves(new)
+                        .into_iter()
+                        .filter(is_published)
+                        .map(|leaf| leaf.oid),
+                );
+            }
+        }
+        for leaf in leaves {
+            let revision = self.oid().await?.0;
+            self.revise_leaf(leaf, revision);
+        }
+        Ok(())
+    }
+
     fn lock_member(&self, member: Oid) {
         if self.catalog.table(member).is_some() {
             let lock = SchemaLock::Relation(member, LockMode::ShareUpdateExclusive);
@@ -212,7 +249,7 @@ impl Ddl<'_> {
     /// The OID and the name of a table or schema. `is_added`: it must be able to be a member.
     fn member_named(&self, object: &PublicationObject, is_added: bool) -> SqlResult<(Oid, String)> {
         let schema = match object {
-            // ONLY leaves out child tables, and there is no inheritance.
+            // ONLY leaves out child tables, but not partitions, and there is no inheritance.
             PublicationObject::Table(Relation { name, only: _ }) => {
                 let oid = self.relation_named(name)?;
                 if is_added {

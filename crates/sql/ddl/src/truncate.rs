@@ -54,8 +54,10 @@ impl Ddl<'_> {
         let triggered: Vec<Oid> = triggered.map(|table| table.oid).collect();
         self.fire_truncate(&triggered, Timing::Before).await?;
         let mut published = Vec::new();
+        for table in &tables {
+            published.extend(Published::of_truncated(&self.catalog, table)?);
+        }
         for mut table in tables.into_iter().filter(|table| !table.is_partitioned()) {
-            published.extend(Published::of(&self.catalog, &table)?);
             self.discard(table.storage).await?;
             table.storage = self.oid().await?.0;
             self.renew_indexes(&mut table)?;

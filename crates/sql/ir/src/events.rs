@@ -18,7 +18,7 @@
 //!
 //! | letter | body |
 //! |---|---|
-//! | `R` | the table of the rows that follow, with its columns and publications |
+//! | `R` | the table of the rows that follow, with its columns and a label for each publication |
 //! | `I`, `U` | the new row of an insert, or of an update that keeps the replica identity |
 //! | `K` | the old identity and the new row of any other update |
 //! | `D` | the old identity of a deleted row |
@@ -31,6 +31,7 @@
 
 mod decode;
 mod encode;
+mod labels;
 mod republish;
 #[cfg(test)]
 mod tests;

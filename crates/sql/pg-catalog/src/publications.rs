@@ -1,7 +1,7 @@
 //! The publications of logical replication, as subscribers and dumps query them.
 
 use meridian_sql_functions::Rows;
-use meridian_sql_ir::catalog::{Catalog, Event, Object, PG_CATALOG, Publication, Table};
+use meridian_sql_ir::catalog::{Catalog, Event, Object, PG_CATALOG, Publication, Table, unknown_publication};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
@@ -111,7 +111,7 @@ fn members(catalog: &Catalog, class: Oid) -> Vec<Member> {
 fn included(catalog: &Catalog) -> Vec<(&Publication, &Table)> {
     let mut all = Vec::new();
     for publication in catalog.publications() {
-        let tables = catalog.tables_in([publication]).into_iter();
+        let tables = catalog.published_tables(publication).into_iter();
         all.extend(tables.map(|table| (publication, table)));
     }
     all
@@ -135,7 +135,12 @@ pub(super) fn dependencies(catalog: &Catalog) -> Vec<(Address, Address, &'static
 }
 
 fn tables(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
-    let tables = env.catalog.published_tables(text_at(args, 0))?.into_iter();
+    let name = text_at(args, 0);
+    let publication = env
+        .catalog
+        .publication(name)
+        .ok_or_else(|| unknown_publication(name))?;
+    let tables = env.catalog.published_tables(publication).into_iter();
     let rows = tables.map(|table| vec![Datum::Oid(table.oid), Datum::Null, Datum::Null]);
     Ok(rows_of(rows.collect()))
 }

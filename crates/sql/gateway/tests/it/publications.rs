@@ -1,6 +1,8 @@
 //! The row events that commits leave in the outbox. Ordinary commits take 20 keys and 4 KiB of
 //! events here.
 
+mod partitions;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 

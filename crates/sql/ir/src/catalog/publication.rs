@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError};
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
@@ -24,7 +24,7 @@ pub struct Publication {
     /// FOR ALL TABLES.
     #[serde(default, skip_serializing_if = "is_false")]
     pub has_all_tables: bool,
-    /// The parameter `publish_via_partition_root`. No table is a partition.
+    /// The parameter `publish_via_partition_root`.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_via_root: bool,
     /// Its tables and schemas, ascending, each with the OID of its membership. A dropped one
@@ -91,29 +91,52 @@ impl Catalog {
             && !self.is_temporary_schema(table.schema)
     }
 
-    /// The publications that include a table.
+    /// The highest of a table and its ancestors that a publication covers, if it includes the table.
+    fn highest_covered<'a>(&'a self, publication: &Publication, table: &'a Table) -> Option<&'a Table> {
+        let line = [table].into_iter().chain(self.ancestors(table));
+        let covered = line.filter(|it| publication.covers(it) && self.is_publishable(it));
+        covered.last().filter(|_| self.is_publishable(table))
+    }
+
+    /// The table under whose name a publication sends the changes of this one, if it sends them.
+    pub fn published_as<'a>(&'a self, publication: &Publication, table: &'a Table) -> Option<&'a Table> {
+        let highest = self.highest_covered(publication, table)?;
+        match publication.is_via_root {
+            true => Some(highest),
+            false => Some(table).filter(|table| !table.is_partitioned()),
+        }
+    }
+
+    /// The publications that get the rows of a table. A partitioned one has no rows of its own.
     pub fn publications_of(&self, table: &Table) -> Vec<&Publication> {
-        let all = self.publications().iter();
-        all.filter(|found| found.covers(table) && self.is_publishable(table))
+        let all = self.publications().iter().filter(|_| !table.is_partitioned());
+        all.filter(|found| self.published_as(found, table).is_some())
             .collect()
     }
 
-    /// The tables that the publication with this name includes.
-    pub fn published_tables(&self, name: &str) -> SqlResult<Vec<&Table>> {
-        let publication = self.publication(name).ok_or_else(|| unknown_publication(name))?;
-        Ok(self.tables_in([publication]))
+    /// The tables under whose names a publication sends changes, and which a subscriber copies.
+    pub fn published_tables(&self, publication: &Publication) -> Vec<&Table> {
+        let mut tables = self.tables_in([publication]);
+        tables.retain(|table| {
+            self.published_as(publication, table)
+                .is_some_and(|it| it.oid == table.oid)
+        });
+        tables
     }
 
     /// The tables that any of these publications includes, in the order of their OIDs.
-    pub fn tables_in<'p>(&self, publications: impl IntoIterator<Item = &'p Publication>) -> Vec<&Table> {
+    fn tables_in<'p>(&self, publications: impl IntoIterator<Item = &'p Publication>) -> Vec<&Table> {
         let mut oids = BTreeSet::new();
         for publication in publications {
             if publication.has_all_tables {
                 oids.extend(self.tables().map(|table| table.oid));
             }
             for (member, _) in &publication.members {
-                oids.insert(*member);
-                oids.extend(self.objects_in(*member).map(|object| object.oid()));
+                let in_schema = self.objects_in(*member).filter_map(|object| object.as_table());
+                for table in in_schema.chain(self.table(*member)) {
+                    oids.insert(table.oid);
+                    oids.extend(self.descendants(table).iter().map(|below| below.oid));
+                }
             }
         }
         let tables = oids.into_iter().filter_map(|oid| self.table(oid));
@@ -125,7 +148,7 @@ impl Catalog {
         let (old, new) = (self.publications(), later.publications());
         let is_changed = |found: &&Publication| !old.contains(found) || !new.contains(found);
         let mut tables = self.tables_in(old.iter().chain(new).filter(is_changed));
-        tables.retain(|table| !self.publishes_like(later, table));
+        tables.retain(|table| !table.is_partitioned() && !self.publishes_like(later, table));
         tables
     }
 
@@ -156,9 +179,16 @@ impl Catalog {
 
     /// Whether the writers of a table record the same events under both catalogs.
     pub fn publishes_like(&self, other: &Self, table: &Table) -> bool {
-        let (ours, theirs) = (self.publications_of(table), other.publications_of(table));
-        let mut pairs = ours.iter().zip(&theirs);
-        ours.len() == theirs.len() && pairs.all(|(a, b)| a.name == b.name && a.events == b.events)
+        self.labels_of(table).eq(other.labels_of(table))
+    }
+
+    /// For each publication that includes a table: its name, its commands, and what it sends.
+    fn labels_of<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (&'a str, &'a [Event], Oid)> {
+        self.publications().iter().filter_map(move |found| {
+            let highest = self.highest_covered(found, table)?;
+            let sent = if found.is_via_root { highest } else { table };
+            Some((found.name.as_str(), &found.events[..], sent.oid))
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
+use super::labels::Wanted;
 use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, PART_BYTES, RESTART_IDENTITY, flag};
 use crate::catalog::{Event, keys};
 
@@ -114,10 +115,19 @@ pub struct Decoder {
     last: Option<Bytes>,
     /// Begins with a record.
     buffer: BytesMut,
-    /// The table of the next rows, and the flags of the commands that are wanted for it.
-    current: Option<(Arc<Relation>, u8)>,
+    current: Option<Current>,
     /// Where the record that was read last lies among the transaction's events.
     record: Range<u64>,
+}
+
+/// The table of the next rows.
+#[derive(Debug)]
+struct Current {
+    relation: Arc<Relation>,
+    /// The flags of the commands that are wanted for it.
+    commands: u8,
+    /// If it stands for one of its partitions: the position of each column in the recorded rows.
+    order: Option<Vec<usize>>,
 }
 
 /// The size of the events of a transaction with this value in the outbox, with its staged parts.
@@ -146,7 +156,7 @@ pub(super) fn take_name(bytes: &mut Bytes) -> Option<String> {
     Some(name)
 }
 
-pub(super) fn take_attribute(bytes: &mut Bytes) -> Option<Attribute> {
+fn take_attribute(bytes: &mut Bytes) -> Option<Attribute> {
     let (name, ty) = (take_name(bytes)?, Oid(bytes.try_get_u32().ok()?));
     let (modifier, flags) = (bytes.try_get_i32().ok()?, bytes.try_get_u8().ok()?);
     let user_type = match flags & HAS_USER_TYPE {
@@ -162,7 +172,22 @@ pub(super) fn take_attribute(bytes: &mut Bytes) -> Option<Attribute> {
     })
 }
 
-fn take_row(bytes: &mut Bytes, relation: &Relation) -> Option<Vec<Value>> {
+/// The body of an `R` record up to its labels.
+pub(super) fn take_relation(body: &mut Bytes) -> Option<Relation> {
+    let mut relation = Relation {
+        oid: Oid(body.try_get_u32().ok()?),
+        schema: take_name(body)?,
+        name: take_name(body)?,
+        identity: body.try_get_u8().ok()?,
+        columns: Vec::new(),
+    };
+    for _ in 0..body.try_get_u32().ok()? {
+        relation.columns.push(take_attribute(body)?);
+    }
+    Some(relation)
+}
+
+fn take_row(bytes: &mut Bytes, Current { relation, order, .. }: &Current) -> Option<Vec<Value>> {
     let mut row = Vec::with_capacity(relation.columns.len());
     for _ in &relation.columns {
         row.push(match bytes.try_get_u8().ok()? {
@@ -172,7 +197,10 @@ fn take_row(bytes: &mut Bytes, relation: &Relation) -> Option<Vec<Value>> {
             _ => return None,
         });
     }
-    Some(row)
+    match order {
+        Some(order) => order.iter().map(|at| row.get(*at).cloned()).collect(),
+        None => Some(row),
+    }
 }
 
 impl Decoder {
@@ -262,11 +290,11 @@ impl Decoder {
             b'D' => Event::Delete,
             _ => return None,
         };
-        let (relation, wanted) = self.current.clone()?;
-        if wanted & flag(command) == 0 {
+        let current = self.current.as_ref()?;
+        if current.commands & flag(command) == 0 {
             return Some(None);
         }
-        let row = take_row(&mut record, &relation)?;
+        let (relation, row) = (current.relation.clone(), take_row(&mut record, current)?);
         let change = match letter {
             b'I' | b'i' => Change::Insert { relation, new: row },
             b'D' | b'd' => Change::Delete { relation, old: row },
@@ -277,32 +305,28 @@ impl Decoder {
             },
             _ => Change::Update {
                 old: Some(row),
-                new: take_row(&mut record, &relation)?,
+                new: take_row(&mut record, current)?,
                 relation,
             },
         };
         record.is_empty().then_some(Some(change))
     }
 
-    fn relation(&self, mut body: Bytes) -> Option<(Arc<Relation>, u8)> {
-        let mut relation = Relation {
-            oid: Oid(body.try_get_u32().ok()?),
-            schema: take_name(&mut body)?,
-            name: take_name(&mut body)?,
-            identity: body.try_get_u8().ok()?,
-            columns: Vec::new(),
-        };
-        for _ in 0..body.try_get_u32().ok()? {
-            relation.columns.push(take_attribute(&mut body)?);
-        }
-        let mut wanted = 0;
-        while !body.is_empty() {
-            let (name, flags) = (take_name(&mut body)?, body.try_get_u8().ok()?);
-            if self.publications.contains(&name) {
-                wanted |= flags;
+    fn relation(&self, mut body: Bytes) -> Option<Current> {
+        let own = take_relation(&mut body)?;
+        let Wanted { commands, ancestor } = Wanted::of(body, &self.publications)?;
+        let (relation, order) = match ancestor {
+            Some((_, ancestor)) => {
+                let (relation, order) = own.seen_as(ancestor);
+                (relation, Some(order))
             }
-        }
-        Some((Arc::new(relation), wanted))
+            None => (own, None),
+        };
+        Some(Current {
+            relation: Arc::new(relation),
+            commands,
+            order,
+        })
     }
 
     fn truncate(&self, mut body: Bytes) -> Option<Option<Change>> {
@@ -310,9 +334,10 @@ impl Decoder {
         while !body.is_empty() {
             let mut record = take(&mut body)?;
             record.try_get_u8().ok().filter(|letter| *letter == b'R')?;
-            let (relation, wanted) = self.relation(record)?;
-            if wanted & flag(Event::Truncate) != 0 {
-                relations.push(relation);
+            let table = self.relation(record)?;
+            // Sent as its ancestor, a partition would empty the others too.
+            if table.commands & flag(Event::Truncate) != 0 && table.order.is_none() {
+                relations.push(table.relation);
             }
         }
         Some((!relations.is_empty()).then_some(Change::Truncate {

@@ -5,8 +5,9 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
+use super::labels::{commands_of, label};
 use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, RESTART_IDENTITY, Redescription, flag};
-use crate::catalog::{Catalog, Column, Event, FIRST_OID, Table};
+use crate::catalog::{Catalog, Column, Event, FIRST_OID, Publication, Table};
 use crate::expr::{Env, Expr};
 
 /// What the writers of a published table record.
@@ -83,13 +84,13 @@ fn length(bytes: usize) -> SqlResult<u32> {
 }
 
 /// Begins a record, and returns the position for [`end_record`].
-fn begin_record(letter: u8, out: &mut Vec<u8>) -> usize {
+pub(super) fn begin_record(letter: u8, out: &mut Vec<u8>) -> usize {
     out.put_u32(0);
     out.put_u8(letter);
     out.len() - 1
 }
 
-fn end_record(start: usize, out: &mut [u8]) -> SqlResult<()> {
+pub(super) fn end_record(start: usize, out: &mut [u8]) -> SqlResult<()> {
     let length = length(out.len() - start)?;
     out[start - 4..start].copy_from_slice(&length.to_be_bytes());
     Ok(())
@@ -129,46 +130,72 @@ fn describe_column(catalog: &Catalog, column: &Column, is_key: bool, out: &mut V
     }
 }
 
+/// Appends the body of an `R` record up to its labels, and returns the columns that it names.
+pub(super) fn describe(
+    catalog: &Catalog,
+    table: &Table,
+    out: &mut Vec<u8>,
+) -> SqlResult<Vec<PublishedColumn>> {
+    let key = table
+        .identity_index()
+        .map(|index| index.column_ids())
+        .unwrap_or_default();
+    let mut sent: Vec<(usize, &Column)> = table.columns.iter().enumerate().collect();
+    sent.retain(|(_, column)| !column.is_hidden && column.generated.is_none());
+
+    out.put_u32(table.oid.0);
+    put_name(catalog.schema_name(table.schema), out);
+    put_name(&table.name, out);
+    out.put_u8(table.replica_identity.map_or(b'd', |letter| letter as u8));
+    out.put_u32(length(sent.len())?);
+    let mut columns = Vec::new();
+    for (position, column) in sent {
+        let is_key = table.replica_identity == Some('f') || key.contains(&column.id);
+        describe_column(catalog, column, is_key, out);
+        columns.push(PublishedColumn {
+            position,
+            ty: column.ty,
+            is_key,
+            shown: None,
+        });
+    }
+    Ok(columns)
+}
+
 impl Published {
-    /// `None`: no publication includes the table.
+    /// `None`: no publication gets rows of the table.
     pub fn of(catalog: &Catalog, table: &Table) -> SqlResult<Option<Self>> {
-        let publications = catalog.publications_of(table);
+        Self::in_publications(catalog, table, catalog.publications_of(table))
+    }
+
+    /// The same for TRUNCATE, which may also be sent for a partitioned table.
+    pub fn of_truncated(catalog: &Catalog, table: &Table) -> SqlResult<Option<Self>> {
+        let all = catalog.publications().iter();
+        let sending = all.filter(|found| catalog.published_as(found, table).is_some());
+        Self::in_publications(catalog, table, sending.collect())
+    }
+
+    fn in_publications(
+        catalog: &Catalog,
+        table: &Table,
+        publications: Vec<&Publication>,
+    ) -> SqlResult<Option<Self>> {
         if publications.is_empty() {
             return Ok(None);
         }
-        let (index, is_full) = (table.identity_index(), table.replica_identity == Some('f'));
-        let key = index.map(|index| index.column_ids()).unwrap_or_default();
-        let mut sent: Vec<(usize, &Column)> = table.columns.iter().enumerate().collect();
-        sent.retain(|(_, column)| !column.is_hidden && column.generated.is_none());
-
-        let (mut out, mut columns, mut commands) = (Vec::new(), Vec::new(), 0);
+        let (mut out, mut commands) = (Vec::new(), 0);
         let start = begin_record(b'R', &mut out);
-        out.put_u32(table.oid.0);
-        put_name(catalog.schema_name(table.schema), &mut out);
-        put_name(&table.name, &mut out);
-        out.put_u8(table.replica_identity.map_or(b'd', |letter| letter as u8));
-        out.put_u32(length(sent.len())?);
-        for (position, column) in sent {
-            let is_key = is_full || key.contains(&column.id);
-            describe_column(catalog, column, is_key, &mut out);
-            columns.push(PublishedColumn {
-                position,
-                ty: column.ty,
-                is_key,
-                shown: None,
-            });
-        }
+        let columns = describe(catalog, table, &mut out)?;
         for publication in publications {
-            let flags = publication.events.iter().fold(0, |all, event| all | flag(*event));
             put_name(&publication.name, &mut out);
-            out.put_u8(flags);
-            commands |= flags;
+            out.put_slice(&label(catalog, publication, Some(table))?);
+            commands |= commands_of(publication);
         }
         end_record(start, &mut out)?;
         Ok(Some(Self {
             commands,
-            has_identity: is_full || index.is_some(),
-            is_full,
+            has_identity: table.has_replica_identity(),
+            is_full: table.replica_identity == Some('f'),
             description: out.into(),
             columns,
         }))

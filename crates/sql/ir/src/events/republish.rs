@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::decode::{take, take_attribute, take_name};
-use super::flag;
+use super::decode::{take, take_relation};
+use super::labels::{label, take_label};
 use crate::catalog::{Catalog, Publication};
 
 /// The publications of a table that others have changed, and whether each still includes it.
@@ -26,29 +26,26 @@ impl Labels {
         }
     }
 
-    /// The flags of the commands that each sends.
-    fn flags(&self, catalog: &Catalog) -> BTreeMap<String, u8> {
-        let mut flags = BTreeMap::new();
+    /// The label of each in the records of the table.
+    fn encoded(&self, catalog: &Catalog, table: Oid) -> SqlResult<BTreeMap<String, Bytes>> {
+        let mut labels = BTreeMap::new();
         for (name, has_table) in &self.0 {
-            let publication = catalog.publication(name).filter(|_| *has_table);
-            let events = publication.into_iter().flat_map(|found| &found.events);
-            flags.insert(name.clone(), events.fold(0, |all, event| all | flag(*event)));
+            let encoded = match catalog.publication(name).filter(|_| *has_table) {
+                Some(publication) => label(catalog, publication, catalog.table(table))?,
+                None => Bytes::from_static(&[0]),
+            };
+            labels.insert(name.clone(), encoded);
         }
-        flags
+        Ok(labels)
     }
 }
 
 /// The parts of an `R` record without its length: the OID, the columns' names, and the labels.
 fn split_description(record: &[u8]) -> Option<(Oid, Vec<String>, Bytes)> {
-    let mut body = record.get(1..)?;
-    let oid = Oid(body.try_get_u32().ok()?);
-    // Two names and the letter of the identity precede the number of columns.
-    let mut rest = Bytes::copy_from_slice(body.splitn(3, |byte| *byte == 0).nth(2)?.get(1..)?);
-    let mut names = Vec::new();
-    for _ in 0..rest.try_get_u32().ok()? {
-        names.push(take_attribute(&mut rest)?.name);
-    }
-    Some((oid, names, rest))
+    let mut rest = Bytes::copy_from_slice(record.get(1..)?);
+    let relation = take_relation(&mut rest)?;
+    let names = relation.columns.into_iter().map(|column| column.name);
+    Some((relation.oid, names.collect(), rest))
 }
 
 fn put_record(record: &[u8], out: &mut Vec<u8>) -> Option<()> {
@@ -70,7 +67,7 @@ pub struct Redescription {
 #[derive(Default)]
 pub struct Rewriter {
     tables: BTreeMap<Oid, Redescription>,
-    labels: BTreeMap<Oid, BTreeMap<String, u8>>,
+    labels: BTreeMap<Oid, BTreeMap<String, Bytes>>,
     omitted: BTreeSet<Oid>,
     /// Begins with a record.
     buffer: BytesMut,
@@ -81,13 +78,19 @@ pub struct Rewriter {
 impl Rewriter {
     /// Changes the publications of tables, and leaves out the rows of those that are `omitted`.
     /// `catalog`: the transaction's own, in which it may have given a publication other commands.
-    pub fn relabelling(labels: &BTreeMap<Oid, Labels>, catalog: &Catalog, omitted: BTreeSet<Oid>) -> Self {
-        let labels = labels.iter().map(|(oid, labels)| (*oid, labels.flags(catalog)));
-        Self {
-            labels: labels.collect(),
+    pub fn relabelling(
+        labels: &BTreeMap<Oid, Labels>,
+        catalog: &Catalog,
+        omitted: BTreeSet<Oid>,
+    ) -> SqlResult<Self> {
+        let labels = labels
+            .iter()
+            .map(|(oid, labels)| Ok((*oid, labels.encoded(catalog, *oid)?)));
+        Ok(Self {
+            labels: labels.collect::<SqlResult<_>>()?,
             omitted,
             ..Self::default()
-        }
+        })
     }
 
     /// Gives the records of a table a new form.
@@ -153,12 +156,13 @@ impl Rewriter {
         };
         let mut new = record[..record.len() - old.len()].to_vec();
         while !old.is_empty() {
-            let (name, flags) = (take_name(&mut old)?, old.try_get_u8().ok()?);
-            labels.entry(name).or_insert(flags);
+            let (name, label) = take_label(&mut old)?;
+            labels.entry(name).or_insert(label);
         }
-        for (name, flags) in labels {
+        for (name, label) in labels {
             new.put_slice(name.as_bytes());
-            new.put_slice(&[0, flags]);
+            new.put_u8(0);
+            new.put_slice(&label);
         }
         put_record(&new, out)
     }

@@ -64,6 +64,23 @@ fn lacks_records(table: &Table, earlier: &Catalog, latest: &Catalog, own: &Catal
     known.is_empty() || (has_left_all || has_moved_in) && earlier.gains_publication(latest, table)
 }
 
+/// Whether the publications of a partition have changed in a way that new labels cannot follow: the
+/// committed catalogs lack the ancestors that it has in `own`, or the record of a TRUNCATE may lack
+/// one of them.
+fn has_changed_tree(table: &Table, earlier: &Catalog, latest: &Catalog, own: &Catalog) -> bool {
+    let place = |above: &Table| (above.oid, above.schema);
+    let is_truncated = latest
+        .table(table.oid)
+        .is_some_and(|shared| shared.storage != table.storage);
+    own.ancestors(table)
+        .any(|above| !earlier.publishes_like(latest, above))
+        && (is_truncated
+            || own
+                .ancestors(table)
+                .map(place)
+                .ne(latest.ancestors(table).map(place)))
+}
+
 impl TransactionState {
     pub(in crate::engine) fn changes_publications(&self) -> bool {
         self.changes_schema() && self.catalog.publications() != self.before.publications()
@@ -90,7 +107,7 @@ impl TransactionState {
         let gate = keys::publication_gate(old.storage);
         // The mode of LOCK TABLE keeps out all changes of publications.
         let is_held = self.scope.held.has(&lock_on(gate.clone(), LockMode::Share));
-        (self.before.is_publishable(old) && !is_held).then(|| lock_on(gate, mode))
+        (self.before.is_publishable(old) && !old.is_partitioned() && !is_held).then(|| lock_on(gate, mode))
     }
 
     /// Whether it has written a table of the committed catalog `earlier` outside its publications,
@@ -176,6 +193,10 @@ impl TransactionState {
             for storage in self.scope.written_tables.lock().iter() {
                 tables.extend(own.table_stored_at(*storage));
             }
+            tables.retain(|table| !table.is_partitioned());
+            self.refined.events.is_unsendable |= tables
+                .iter()
+                .any(|table| has_changed_tree(table, earlier, &latest, own));
             tables.retain(|table| !earlier.publishes_like(&latest, table));
             for table in tables {
                 let was_published = !earlier.publications_of(table).is_empty();
@@ -289,7 +310,7 @@ impl Engine {
         let env = Env::new(context.clone(), open.catalog.clone());
         let run = self.new_run(open, sequences, Effects::default());
         let omitted = BTreeSet::from_iter(unrecorded.iter().map(|table| table.oid));
-        let rewriter = Rewriter::relabelling(&open.refined.events.labels, &open.catalog, omitted);
+        let rewriter = Rewriter::relabelling(&open.refined.events.labels, &open.catalog, omitted)?;
         open.rewrite_events(&run, rewriter).await?;
         if !is_broken(Rule::OutdatedEvents) {
             for table in unrecorded {

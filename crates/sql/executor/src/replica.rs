@@ -4,12 +4,14 @@
 //! row that does not exist is skipped. Consecutive changes of one kind that concern different rows
 //! form a *group*, whose rows are read in one round trip, or found by scans.
 
+mod partitions;
+
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use meridian_sql_ir::catalog::{Event, Index, Table};
+use meridian_sql_ir::catalog::{Catalog, Event, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{KeyMatch, TableRules, TableScan};
 use meridian_sql_types::encoding::row;
@@ -17,6 +19,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+use self::partitions::Tree;
 use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
 use crate::rows::{index_key, row_key_of};
@@ -27,7 +30,7 @@ use crate::{Acting, ExecutionContext, Writer, pace, pause};
 pub type Tuple = Vec<Option<Datum>>;
 
 /// A change of one row.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum RowChange {
     /// The new row.
     Insert(Tuple),
@@ -40,7 +43,7 @@ pub enum RowChange {
 /// A table as the target of a publisher's relation.
 pub struct Replica {
     env: Acting,
-    /// Whether a default or a constraint sees the rows before its own.
+    /// Whether a trigger, a default or a constraint sees the rows before its own.
     has_observers: bool,
     table: Arc<Table>,
     rules: Arc<TableRules>,
@@ -51,6 +54,18 @@ pub struct Replica {
     /// `None`: rows cannot be found.
     identity: Option<Identity>,
     narrowing: Narrowing,
+    /// Present if the table is partitioned.
+    tree: Option<Tree>,
+}
+
+/// What has become of some updates or deletes.
+#[derive(Default)]
+struct Outcome {
+    /// Whether an updated row may leave its partition.
+    may_move: bool,
+    is_found: bool,
+    /// The new versions of the rows that were deleted for that.
+    moved: Vec<Row>,
 }
 
 /// The index in which a scan looks for old rows.
@@ -92,6 +107,11 @@ impl Replica {
         columns: &[(usize, bool)],
         is_full: bool,
     ) -> SqlResult<Self> {
+        let tree = table.is_partitioned().then(|| Tree {
+            env: env.clone(),
+            columns: columns.to_vec(),
+            is_full,
+        });
         let env = &run.acting_on(table, env);
         let positions: Vec<usize> = columns.iter().map(|(position, _)| *position).collect();
         let (definitions, mut defaults) = (run.session.definitions, Vec::new());
@@ -115,7 +135,8 @@ impl Replica {
         let exprs = defaults.iter().map(|(_, default)| default);
         let has_observers = exprs
             .chain(rules.conditions())
-            .any(|expr| env.catalog.calls_observer(expr));
+            .any(|expr| env.catalog.calls_observer(expr))
+            || Self::fires_triggers(&env.catalog, table);
         Ok(Self {
             env: env.clone(),
             has_observers,
@@ -125,16 +146,38 @@ impl Replica {
             positions,
             defaults,
             identity: by_index.or(by_scan),
+            tree,
         })
+    }
+
+    /// Whether a table or one of its partitions has a trigger that is enabled for replicas.
+    pub fn fires_triggers(catalog: &Catalog, table: &Table) -> bool {
+        let tables = catalog.descendants(table).into_iter().chain([table]);
+        tables
+            .flat_map(|table| &table.triggers)
+            .any(|trigger| trigger.is_enabled(true))
     }
 
     /// Whether triggers or other routines may run that see the order of all changes.
     pub fn has_triggers(&self) -> bool {
-        self.has_observers || self.table.triggers.iter().any(|trigger| trigger.is_enabled(true))
+        self.has_observers
     }
 
     /// Applies changes, with the result that they would have one by one.
     pub async fn apply(&self, run: &ExecutionContext, changes: Vec<RowChange>) -> SqlResult<()> {
+        match &self.tree {
+            Some(tree) => Box::pin(tree.apply(self, run, changes)).await,
+            None => self.apply_here(run, changes, &mut Outcome::default()).await,
+        }
+    }
+
+    /// The same, but a partitioned table takes only inserts.
+    async fn apply_here(
+        &self,
+        run: &ExecutionContext,
+        changes: Vec<RowChange>,
+        outcome: &mut Outcome,
+    ) -> SqlResult<()> {
         let mut group = Group::default();
         let uses_index = self
             .identity
@@ -163,7 +206,7 @@ impl Replica {
             let kind: Option<(Event, Vec<usize>)> =
                 Some((event, assigned.map(|(position, _)| *position).collect()));
             if group.kind != kind || group.touched.contains(&old) || self.has_triggers() {
-                self.write(run, std::mem::take(&mut group)).await?;
+                self.write(run, std::mem::take(&mut group), outcome).await?;
                 group.kind = kind;
             }
             group.touched.extend(after);
@@ -174,7 +217,7 @@ impl Replica {
             group.prefixes.extend(prefix);
             group.changes.push((old, new));
         }
-        self.write(run, group).await
+        self.write(run, group, outcome).await
     }
 
     fn identity(&self) -> SqlResult<&Identity> {
@@ -208,7 +251,7 @@ impl Replica {
         })
     }
 
-    async fn write(&self, run: &ExecutionContext, group: Group) -> SqlResult<()> {
+    async fn write(&self, run: &ExecutionContext, group: Group, outcome: &mut Outcome) -> SqlResult<()> {
         let Some((event, assigned)) = group.kind else {
             return Ok(());
         };
@@ -217,21 +260,49 @@ impl Replica {
         }
         // The call of a routine hides further writes from a run, and the next group needs them.
         let run = &*Box::new(run.nested());
-        let mut writer = Writer::new(run, self.env.clone(), self.table.clone(), self.rules.clone()).await?;
-        writer.triggers = Triggers::arm((&self.table, &self.rules), &[event], &assigned, &self.env);
+        let mut writer = self.writer(run, event, &assigned).await?;
         let assigned = Some(assigned.as_slice()).filter(|_| event == Event::Update);
         let (identities, tuples): (Vec<Bytes>, Vec<Tuple>) = group.changes.into_iter().unzip();
         if event == Event::Insert {
             let rows = self.new_rows(run, tuples).await?;
             Box::pin(writer.load(rows)).await?;
         } else if let Some(index) = self.identity()?.index {
-            Box::pin(self.change_by_keys(&mut writer, index, identities, tuples, assigned)).await?;
+            Box::pin(self.change_by_keys(&mut writer, index, identities, tuples, assigned, outcome)).await?;
         } else {
             let rows = Box::pin(self.scan_for(run, identities, group.prefixes)).await?;
             let found = rows.into_iter().zip(tuples);
             let found: Vec<(Row, Tuple)> = found.filter_map(|(row, tuple)| Some((row?, tuple))).collect();
-            Box::pin(self.change(&mut writer, found, assigned)).await?;
+            Box::pin(self.change(&mut writer, found, assigned, outcome)).await?;
         }
+        self.finish(writer).await
+    }
+
+    /// Inserts rows that have all their values.
+    async fn insert_whole(&self, run: &ExecutionContext, rows: Vec<Row>) -> SqlResult<()> {
+        let run = &*Box::new(run.nested());
+        let mut writer = self.writer(run, Event::Insert, &[]).await?;
+        Box::pin(writer.load(rows)).await?;
+        self.finish(writer).await
+    }
+
+    async fn writer<'r>(
+        &self,
+        run: &'r ExecutionContext,
+        event: Event,
+        assigned: &[usize],
+    ) -> SqlResult<Writer<'r>> {
+        let mut writer = Writer::new(run, self.env.clone(), self.table.clone(), self.rules.clone()).await?;
+        // An update of a partition may delete its row.
+        let may_delete = event == Event::Update && self.table.parent().is_some();
+        let events = [event, Event::Delete];
+        let events = &events[..1 + usize::from(may_delete)];
+        writer.triggers = Triggers::arm((&self.table, &self.rules), events, assigned, &self.env);
+        writer.expect_commands(events, assigned);
+        Ok(writer)
+    }
+
+    async fn finish(&self, writer: Writer<'_>) -> SqlResult<()> {
+        let run = writer.run;
         writer.finish().await?;
         if !run.after_events.is_empty() {
             Box::pin(run.fire_after(&self.env)).await?;
@@ -273,6 +344,7 @@ impl Replica {
         mut keys: Vec<Bytes>,
         mut tuples: Vec<Tuple>,
         assigned: Option<&[usize]>,
+        outcome: &mut Outcome,
     ) -> SqlResult<()> {
         let (run, table) = (writer.run, &*self.table);
         let reads = run.reads(&self.env);
@@ -284,7 +356,8 @@ impl Replica {
                 .unzip();
         }
         let needed = self.rules.needed_columns(table, assigned);
-        let is_needed = |position| needed.contains(&position);
+        let may_move = outcome.may_move && assigned.is_some();
+        let is_needed = |position| may_move || needed.contains(&position);
         let (mut rest, mut tuples, mut fetch) = (keys.as_slice(), tuples.into_iter(), Fetch::new());
         let (mut found, mut held) = (Vec::new(), run.memory.hold());
         while let Some(keys) = fetch.next(&mut rest) {
@@ -306,12 +379,13 @@ impl Replica {
                 held.add(size::owned_row(&old))?;
                 found.push((old, tuple));
                 if held.bytes() >= CHUNK_BYTES {
-                    self.change(writer, std::mem::take(&mut found), assigned).await?;
+                    self.change(writer, std::mem::take(&mut found), assigned, outcome)
+                        .await?;
                     held.clear();
                 }
             }
         }
-        self.change(writer, found, assigned).await
+        self.change(writer, found, assigned, outcome).await
     }
 
     /// A row for each of these encoded values, if there is one. No row is returned twice.
@@ -358,7 +432,9 @@ impl Replica {
         writer: &mut Writer<'_>,
         found: Vec<(Row, Tuple)>,
         assigned: Option<&[usize]>,
+        outcome: &mut Outcome,
     ) -> SqlResult<()> {
+        outcome.is_found |= !found.is_empty();
         let Some(assigned) = assigned else {
             let rows: Vec<Row> = found.into_iter().map(|(old, _)| old).collect();
             return Box::pin(writer.delete_unspared(rows)).await.map(drop);
@@ -368,7 +444,13 @@ impl Replica {
             pace(1).await;
             let mut new = old.clone();
             self.assign(&mut new, tuple);
-            if let Some(new) = writer.updated_row(&old, new, None).await? {
+            if outcome.may_move && !writer.fits(&new)? {
+                if let Some(published) = &self.rules.published {
+                    published.require_identity(&self.table, Event::Delete)?;
+                }
+                let deleted = Box::pin(writer.delete_unspared(vec![old])).await?;
+                outcome.moved.extend((!deleted.is_empty()).then_some(new));
+            } else if let Some(new) = writer.updated_row(&old, new, None).await? {
                 changes.push((old, new));
             }
         }

@@ -2,6 +2,7 @@
 
 mod events;
 mod owners;
+mod partitions;
 mod publisher;
 
 use std::sync::Arc;

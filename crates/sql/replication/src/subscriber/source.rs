@@ -114,6 +114,17 @@ impl Source {
                  JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace)",
                 self.is_subscribed()
             );
+        } else if self.publisher.version() >= 13 && self.publications.len() > 1 {
+            let joined = "pg_catalog.pg_publication_tables t \
+                 JOIN pg_catalog.pg_namespace n ON n.nspname = t.schemaname \
+                 JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename";
+            text = format!(
+                "WITH listed AS (SELECT DISTINCT c.oid, t.schemaname, t.tablename FROM {joined} WHERE {}) \
+                 SELECT schemaname, tablename FROM listed WHERE oid NOT IN (\
+                 SELECT own.oid FROM listed own, pg_catalog.pg_partition_ancestors(own.oid) a (relid) \
+                 WHERE a.relid::oid <> own.oid AND a.relid::oid IN (SELECT oid FROM listed))",
+                self.is_subscribed()
+            );
         }
         let mut tables = Vec::new();
         for row in self.query("list the tables of", text).await? {

@@ -65,7 +65,7 @@ pub(super) fn target_table<'a>(catalog: &'a Catalog, schema: &str, name: &str) -
     };
     let oid = oid.ok_or_else(|| {
         error(state::UNDEFINED_TABLE, "does not exist")
-            .hint("Create it. For partitions, publish their table with publish_via_partition_root = true.")
+            .hint("Create it. If it is a partition, you can instead publish its table with publish_via_partition_root = true.")
     })?;
     let table = catalog.table(oid).filter(|table| table.materialized.is_none());
     table.ok_or_else(|| error(state::WRONG_OBJECT_TYPE, "is not a table"))
@@ -150,7 +150,19 @@ impl Batch {
                 changes.push((at, change.map_err(|error| target.locate(error))?));
             }
         }
-        if !targets.iter().any(|target| target.replica.has_triggers()) {
+        // A partition may also get changes through its ancestor.
+        let is_shared = |target: &Target| {
+            let catalog = &frame.env.catalog;
+            let mut above = catalog
+                .table(target.table)
+                .into_iter()
+                .flat_map(|table| catalog.ancestors(table));
+            above.any(|table| self.since.contains_key(&table.oid))
+        };
+        if !targets
+            .iter()
+            .any(|target| target.replica.has_triggers() || is_shared(target))
+        {
             changes.sort_by_key(|(at, _)| targets.get(*at).map(|target| target.table));
         }
         Ok((targets, changes))
@@ -168,7 +180,7 @@ impl Batch {
         let mut has_triggers = false;
         for relation in relations {
             if let Some(table) = self.table(&catalog, relation, commit)? {
-                has_triggers |= table.triggers.iter().any(|trigger| trigger.is_enabled(true));
+                has_triggers |= Replica::fires_triggers(&catalog, table);
                 names.push(format!("{}.{}", quoted(&relation.schema), quoted(&relation.name)));
             }
         }

@@ -14,9 +14,9 @@ use crate::shell::remark;
 
 const FIRST_DATABASE: &str = "meridian";
 
-/// The catalog of the whole database, and the rows of these tables. Tables that they refer to
-/// come with them, so that all foreign keys hold. So do the tables of layers that are not folded
-/// yet, if one of them is needed: a layer cannot be divided.
+/// The catalog of the whole database, and the rows of these tables and their partitions. Tables
+/// that they refer to come with them, so that all foreign keys hold. So do the tables of layers
+/// that are not folded yet, if one of them is needed: a layer cannot be divided.
 pub(super) async fn keys(
     view: &View,
     database: Option<&str>,
@@ -59,6 +59,7 @@ pub(super) async fn keys(
     let (mut tables, mut needs_layers) = (BTreeMap::new(), false);
     while let Some(table) = wanted.pop() {
         if tables.insert(table.storage, full_name(&catalog, table)).is_none() {
+            wanted.extend(catalog.partitions(table.oid));
             wanted.extend(table.foreign_keys.iter().filter_map(|key| catalog.table(key.to)));
             if is_layered(&table) && !std::mem::replace(&mut needs_layers, true) {
                 wanted.extend(catalog.tables().filter(is_layered));

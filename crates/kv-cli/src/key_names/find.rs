@@ -63,6 +63,13 @@ impl TableRow {
     }
 
     fn key_in(&self, catalog: &Catalog, table: &Table) -> Result<Bytes, Failure> {
+        if table.is_partitioned() {
+            let what = format!(
+                "the table {} is partitioned, and stores no rows itself",
+                self.table
+            );
+            return Err(failed(&what).advise("name one of its partitions"));
+        }
         if self.values.is_empty() {
             return Ok(keys::table_version(table.storage));
         }

@@ -31,6 +31,7 @@
 //! | sql | `index` | each row has its entries, and each entry its row. While an index is built: the rows that the builder has passed | the storage nodes that hold the fault |
 //! | | `row`, `primary-key` | each row can be read, with its large values, and lies under its key | the same |
 //! | | `not-null`, `check`, `domain`, `unique`, `foreign-key`, `exclusion` | the constraint, unless it is `NOT VALID` | the same |
+//! | | `partition` | each row of a partition lies within its bounds | the same |
 //!
 //! Invariant: a check writes nothing, and whatever it leaves out becomes a finding.
 #![forbid(unsafe_code)]

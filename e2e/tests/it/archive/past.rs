@@ -109,7 +109,8 @@ async fn a_dropped_table_comes_back_with_the_tables_that_it_refers_to() {
     for database in ["meridian", "shop"] {
         dev.sql(
             database,
-            "create table customer (id int primary key); insert into customer values (1), (2);
+            "create table customer (id int primary key) partition by range (id);
+             create table any_customer partition of customer default; insert into customer values (1), (2);
              create table sale (id serial primary key, buyer int references customer);
              insert into sale (buyer) values (1), (1), (2); create table other as select 1 as n",
         );
@@ -128,7 +129,7 @@ async fn a_dropped_table_comes_back_with_the_tables_that_it_refers_to() {
             dir,
             &format!("{restore} --at {at}"),
             true,
-            "public.customer, public.sale;",
+            "public.customer, public.any_customer, public.sale;",
         );
         let restored = Dev::start(dir, &format!("dev --data {database}")).await;
         restored.sql(

@@ -25,6 +25,12 @@ const SOUND: &str = "
     alter table older add check (a > 0) not valid, add foreign key (a) references parent not valid;
     alter domain positive add check (value > 1) not valid;
 
+    create table p (id int primary key, a int references p) partition by range (id);
+    create table p_low partition of p for values from (0) to (10);
+    create table p_high partition of p for values from (10) to (20);
+    insert into p values (1, 11), (11, 1);
+    create table p_low_twin (id int primary key, a int); insert into p_low_twin values (77, 12);
+
     create role alice; create table secret (a int);
     create function reads(int) returns bool language plpgsql immutable as 'begin return true; end';
     create function is_weak(int) returns bool language plpgsql immutable as 'begin return true; end';
@@ -71,7 +77,7 @@ const INDEXES: [[&str; 5]; 7] = [
     ["i_gist", "int4range", "using gist (a)", "'[1,2)'", "'[5,9)'"],
 ];
 
-const FOUND: [&str; 23] = [
+const FOUND: [&str; 25] = [
     "c_check check (id)=(2)",
     "c_deferred unique (id)=(2)",
     "c_domain domain (id)=(2)",
@@ -95,6 +101,8 @@ const FOUND: [&str; 23] = [
     "large row (id)=(1)",
     "many index (id)=(1200)",
     "many index (id)=(1200)",
+    "p_low foreign-key (id)=(77)",
+    "p_low partition (id)=(77)",
 ];
 
 struct Store {
@@ -227,6 +235,7 @@ async fn broken_indexes_and_constraints_are_named_with_their_rows() {
     for [table, ..] in INDEXES {
         store.copy_twin(table, &[ROWS]).await;
     }
+    store.copy_twin("p_low", &[ROWS]).await;
     let (large, many) = (store.oid("large").await, store.oid("many").await);
     store.delete(&store.entries(large, LARGE_VALUES).await[1..]).await;
     // Beyond the first pages.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_executor::{Acting, chunks_of, decode, entries, load_row};
+use meridian_sql_executor::{Acting, Router, chunks_of, decode, entries, load_row};
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
@@ -29,6 +29,7 @@ use meridian_sql_types::{Context, SqlResult};
 pub use self::report::{Finding, Place, Verdict};
 pub use self::steps::{Position, Step};
 use super::Engine;
+use super::plans::StoredDefinitions;
 
 impl Engine {
     /// Describes each entry of an index that has no row, and each row that lacks an entry in a
@@ -85,8 +86,16 @@ fn compare(catalog: &Arc<Catalog>, table: &Table, stored: &BTreeMap<Bytes, Bytes
     };
     let mut wrong = Vec::new();
     let mut expected = BTreeSet::new();
+    let router = Router::new(Arc::new(table.clone()), Some(&StoredDefinitions));
     for (key, value) in of_index(table.indexes.first().map_or(0, |index| index.id)) {
         let row = decode(table, value, catalog)?;
+        if table.is_partitioned() || !router.fits(&row, &owner)? {
+            wrong.push(format!(
+                "{}: the row {} belongs elsewhere",
+                table.name,
+                key.escape_ascii()
+            ));
+        }
         for entry in entries(table, &rules, &row, &owner)? {
             let found = stored.get(&entry.key);
             let index = table.indexes.get(entry.index);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_binder::{Binder, DomainConstraints};
-use meridian_sql_executor::{Acting, Entry, index_entries, rest_of_key, row_key};
+use meridian_sql_executor::{Acting, Entry, Router, index_entries, rest_of_key, row_key};
 use meridian_sql_ir::catalog::{ForeignKey, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::function::Volatility;
@@ -19,6 +19,7 @@ use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 use super::report::{Report, Verdict};
+use crate::engine::plans::StoredDefinitions;
 
 /// A row of the snapshot.
 pub(super) struct Stored {
@@ -47,6 +48,8 @@ pub(super) struct Rules<'a> {
     pub(super) env: Acting,
     pub(super) writers: TableRules,
     conditions: Vec<Condition>,
+    /// Present if the table is a partition.
+    router: Option<Router>,
     /// For each index that is being built, the last row that must have its entries.
     built: BTreeMap<Oid, Bytes>,
 }
@@ -79,6 +82,9 @@ impl<'a> Rules<'a> {
             env: Acting::restricted_owner(table, &env),
             writers,
             conditions,
+            router: table
+                .parent()
+                .map(|_| Router::new(Arc::new(table.clone()), Some(&StoredDefinitions))),
             built,
         })
     }
@@ -108,9 +114,9 @@ impl<'a> Rules<'a> {
     }
 
     fn is_disabled(&self, key: &ForeignKey) -> bool {
-        let mut sides = [Some(self.table), self.env.catalog.table(key.to)]
-            .into_iter()
-            .flatten();
+        let (catalog, to) = (&self.env.catalog, self.env.catalog.table(key.to));
+        let below = to.into_iter().flat_map(|to| catalog.descendants(to));
+        let mut sides = [self.table].into_iter().chain(to).chain(below);
         sides.any(|table| table.disabled_keys.contains(&key.oid))
     }
 
@@ -132,7 +138,9 @@ impl<'a> Rules<'a> {
         let keys = self.writers.indexes.iter();
         let keys = keys.flat_map(|(keys, predicate)| keys.iter().chain(predicate));
         let conditions = self.conditions.iter().map(|condition| &condition.expr);
-        keys.chain(conditions).any(Expr::can_wait)
+        let above = self.env.catalog.ancestors(self.table);
+        let mut bounds = above.filter_map(|parent| self.router.as_ref()?.key_of(parent, &self.env).ok());
+        keys.chain(conditions).any(Expr::can_wait) || bounds.any(|key| key.iter().any(Expr::can_wait))
     }
 
     /// Whether the index must have the entries of this row already.
@@ -163,11 +171,24 @@ impl<'a> Rules<'a> {
         )
     }
 
-    /// Checks the primary key, NOT NULL, CHECK and domains.
+    /// Checks the primary key, the partition's bound, NOT NULL, CHECK and domains.
     pub(super) fn check(&self, row: &Stored, report: &mut Report<'_>) {
         if !self.key_of(&row.values).is_ok_and(|key| key == row.key) {
             let what = "the row has another primary key than the one under which it is stored";
             row.breaks("primary-key", what.to_owned(), report);
+        }
+        match self
+            .router
+            .as_ref()
+            .map(|router| router.fits(&row.values, &self.env))
+        {
+            Some(Ok(false)) => row.breaks(
+                "partition",
+                "the row does not belong in this partition".to_owned(),
+                report,
+            ),
+            Some(Err(error)) => report.failed("partition", "the bound of the partition", &error),
+            Some(Ok(true)) | None => {}
         }
         for (column, value) in self.table.columns.iter().zip(&row.values) {
             if column.not_null && value.is_null() {

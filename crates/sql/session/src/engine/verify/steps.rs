@@ -241,8 +241,12 @@ impl Engine {
     async fn verify_step(&self, from: &Position) -> SqlResult<Step> {
         let open = self.open(Begin::only_reading()).await?;
         let env = self.verify_env(&open);
-        let is_due =
-            |table: &&Table| table.oid.0 >= from.table && !env.catalog.is_temporary_schema(table.schema);
+        // The partitions have the rows and constraints of a partitioned table.
+        let is_due = |table: &&Table| {
+            table.oid.0 >= from.table
+                && !table.is_partitioned()
+                && !env.catalog.is_temporary_schema(table.schema)
+        };
         let found =
             (env.catalog.tables().filter(is_due)).find_map(|table| Some((table, from.within(table)?)));
         let step = match found {

@@ -30,7 +30,7 @@ CREATE TABLE post (id int PRIMARY KEY, body text, words tsvector, j jsonb);
 INSERT INTO post VALUES (1, 'added', to_tsvector('english', 'added'));
 CREATE TABLE modern (id uuid PRIMARY KEY DEFAULT uuidv7());
 CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY RANGE (id);
-CREATE TABLE part PARTITION OF parted DEFAULT;
+CREATE UNLOGGED TABLE part PARTITION OF parted DEFAULT;
 
 CREATE FUNCTION in_trigger() RETURNS trigger LANGUAGE plpgsql AS $$
     BEGIN new.body := json_value(new.j, '$.name'); RETURN new; END $$;

@@ -9,7 +9,7 @@ kv_cli=$(realpath "$1")
 mkdir -p "$2"
 kept=$(realpath "$2")
 parts=("${@:3}")
-((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated details shop)
+((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated details partitions shop)
 patience=${PATIENCE:-180}
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/servers.sh"
@@ -63,7 +63,7 @@ part_report() {
     says 'problem: .*role "office" does not exist' 'problem: .*\(id\)=\(7\) of public.visit.*visit_url_idx' \
         'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
         'unsupported: the column words of public.post .*stems' 'unsupported: table modern' \
-        'unsupported: .*public.parted.*partitioned' 'note: .*collation de-DE' \
+        'unsupported: .*public.part .*unlogged' 'note: .*collation de-DE' \
         'unsupported: routine public.in_'{trigger,loop,sql,dynamic,temporary,catalog,syntax,overload}
     omits '(problem|unsupported): .*(harmless|public.short|tagged_tags_idx|curve_points_key)'
     expect "$from" 'SELECT count(*) FROM pg_publication' 0
@@ -171,6 +171,18 @@ part_details() {
     sql "$from" -c 'ALTER TABLE t ENABLE TRIGGER ALL'
     sql "$through" -c "$changes"
     migrate 0 --cutover
+}
+
+# Later versions dump the constraints of partitions differently.
+part_partitions() {
+    sql "$owner" --file "$here/partitions.sql"
+    migrate 0
+    omits 'the source has .*; Meridian has'
+    sql "$owner" -c 'CALL trade(100)'
+    migrate 0 --cutover
+    alike 'SELECT tableoid::regclass, * FROM '{sale,refund}' ORDER BY id' \
+        "SELECT tgrelid::regclass, tgenabled FROM pg_trigger WHERE tgname = 'nothing' ORDER BY 2" \
+        "SELECT count(*) FROM pg_constraint WHERE conname = 'past' AND convalidated"
 }
 
 # An ordinary database moves whole, although it changes during the migration.

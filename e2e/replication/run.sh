@@ -4,14 +4,15 @@
 #   source (PostgreSQL) ──kv-cli migrate──> Meridian ──CREATE SUBSCRIPTION──> sink (PostgreSQL)
 #
 # Each part has its own databases, and can run alone. DIR gets the logs after a failure. ROWS is the
-# size of the large transaction, and PATIENCE the seconds after which a wait fails.
+# size of the large transaction, and PATIENCE the seconds after which a wait fails. PORTS may name
+# the five ports of the servers.
 set -euo pipefail
 kv_cli=$(realpath "$1")
 meridian=$(realpath "$2")
 mkdir -p "$3"
 kept=$(realpath "$3")
 parts=("${@:4}")
-((${#parts[@]} > 0)) || parts=(refusals recvlogical types pgbench)
+((${#parts[@]} > 0)) || parts=(refusals recvlogical types partitions roots pgbench)
 rows=${ROWS:-1000000}
 patience=${PATIENCE:-$((120 + rows / 1000))}
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -203,6 +204,60 @@ part_types() {
     sql "$through" --set n=2 --file "$here/changes.sql" >/dev/null
     drain "$through" "$to"
     same "$through" "$to"
+    unsubscribe
+}
+
+# Partitioned tables pass through Meridian as their partitions, and later begin there.
+part_partitions() {
+    sql "$owner" --file "$here/partitions.sql" -c 'CREATE TABLE mark (id int PRIMARY KEY)'
+    migrate
+    ! grep 'the source has .*; Meridian has' "$dir/migrate.log" || fail "kv-cli migrate finds other definitions"
+    subscribe
+    sql "$owner" -c 'CALL trade(100)'
+    drain "$from" "$through" "$to"
+    same "$from" "$through" "$to"
+
+    sql "$owner" -c 'ALTER TABLE refund DETACH PARTITION refund_0'
+    refused --cutover 'partition public.refund_0: the source has none'
+    sql "$owner" -c 'ALTER TABLE refund ATTACH PARTITION refund_0 FOR VALUES WITH (MODULUS 2, REMAINDER 0)'
+    migrate --cutover
+    nothing_is_left
+    sql "$through" -c 'CALL trade(200)'
+    drain "$through" "$to"
+    same "$through" "$to"
+    unsubscribe
+}
+
+# has_sales URL URL
+has_sales() {
+    local query='SELECT id, day, shop, amount, note FROM sale ORDER BY id'
+    answers "$2" "$query" "$(sql "$1" -c "$query")"
+}
+
+# A plain table follows partitions, and partitions follow a plain table: each through its root.
+part_roots() {
+    local plain='CREATE TABLE sale (id int, day date, shop text, amount int, note text, PRIMARY KEY (id, day, shop))'
+    local ready="SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel" url
+    local publish=(-c 'CREATE PUBLICATION root FOR TABLE sale WITH (publish_via_partition_root)'
+        -c 'CREATE PUBLICATION leaf FOR TABLE sale_east')
+    for url in "$from" "$through"; do sql "$url" --file "$here/partitions.sql" "${publish[@]}"; done
+    sql "$through" -c 'DROP TABLE refund; TRUNCATE sale' \
+        -c "CREATE SUBSCRIPTION s CONNECTION '$from' PUBLICATION root, leaf"
+    sql "$to" -c "$plain" -c "CREATE SUBSCRIPTION back CONNECTION '$through' PUBLICATION root"
+    for url in "$through" "$to"; do await "the copy" answers "$url" "$ready" t; done
+    sql "$from" -c 'CALL trade(100)'
+    await "the changes" has_sales "$from" "$to"
+    sql "$from" -c 'TRUNCATE sale CASCADE' -c 'CALL trade(200)'
+    await "the truncation" has_sales "$from" "$to"
+
+    # The updates of a plain table move rows only in the subscriber.
+    sql "$through" -c 'DROP SUBSCRIPTION s'
+    sql "$from" -c 'CREATE TABLE kept AS TABLE sale' -c 'DROP TABLE sale CASCADE' -c "$plain" \
+        -c 'INSERT INTO sale SELECT id, day, shop, amount, note FROM kept' -c 'ALTER PUBLICATION root ADD TABLE sale'
+    sql "$through" -c "CREATE SUBSCRIPTION s CONNECTION '$from' PUBLICATION root WITH (copy_data = false)"
+    sql "$from" -c 'CALL trade(300)' -c 'ALTER TABLE sale REPLICA IDENTITY FULL' -c 'CALL trade(400)'
+    for url in "$through" "$to"; do await "the moved rows" has_sales "$from" "$url"; done
+    sql "$through" -c 'DROP SUBSCRIPTION s'
     unsubscribe
 }
 

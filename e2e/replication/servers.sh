@@ -75,7 +75,7 @@ print(*(one.getsockname()[1] for one in sockets))' "$1"
 # Sets source_server, meridian_server and sink_server: URLs without a database.
 start_servers() {
     local store_port node_port sql_port sink_port
-    read -r source_port store_port node_port sql_port sink_port < <(free_ports 5)
+    read -r source_port store_port node_port sql_port sink_port <<<"${PORTS:-$(free_ports 5)}"
     source_server=postgres://postgres@127.0.0.1:$source_port
     meridian_server=postgres://postgres@127.0.0.1:$sql_port
     sink_server=postgres://postgres@127.0.0.1:$sink_port

@@ -264,12 +264,8 @@ pub(super) fn left_out(relation: &Relation) -> Finding {
             "it is unlogged",
             "to copy it, run ALTER TABLE … SET LOGGED in the source",
         ),
-        Kind::Partitioned => (
-            "it is partitioned",
-            "its partitions are copied as separate tables",
-        ),
         Kind::Foreign => ("it is a foreign table", ""),
-        Kind::Table | Kind::Sequence => ("Meridian lacks it", ""),
+        Kind::Table | Kind::Partitioned | Kind::Sequence => ("Meridian lacks it", ""),
     };
     let what = format!("the contents of {} are not copied, because {why}", relation.shown);
     Finding::new(Level::Unsupported, what, advice)

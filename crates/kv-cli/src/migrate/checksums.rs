@@ -35,18 +35,24 @@ fn hash(columns: &str) -> String {
     format!("md5(convert_to(ROW({columns})::text, 'UTF8'))")
 }
 
+/// A query of a table, for the source and for the target. ONLY leaves out the source's child tables.
+/// The target has none, but the user may have partitioned the table there.
+fn for_both(list: &str, table: &Relation, clauses: &str) -> [String; 2] {
+    ["ONLY ", ""].map(|only| format!("SELECT {list} FROM {only}{} {clauses}", table.name))
+}
+
 pub(super) async fn compare(source: &Server, target: &Server, relations: &[Relation]) -> Result<(), Failure> {
     let tables: Vec<_> = relations
         .iter()
-        .filter(|relation| relation.kind != Kind::Sequence)
+        .filter(|relation| !matches!(relation.kind, Kind::Sequence | Kind::Partitioned))
         .collect();
     let mut differences = Vec::new();
     let mut rows = 0;
     let mut meter = Meter::new("comparing checksums");
     for (done, table) in tables.iter().enumerate() {
         meter.show(done as u64, tables.len() as u64, table.shown.clone());
-        let query = format!("SELECT {} FROM ONLY {}", sums(table), table.name);
-        let sums = try_join(source.row(&query), target.row(&query)).await;
+        let [theirs, ours] = for_both(&sums(table), table, "");
+        let sums = try_join(source.row(&theirs), target.row(&ours)).await;
         let (theirs, ours) =
             sums.map_err(|failure| failure.advise(format!("this was in {}", table.shown)))?;
         rows += theirs.number::<u64>(0);
@@ -92,7 +98,7 @@ pub(super) async fn unequal_generated(
             .push(identifier(row.text(2)));
     }
     let mut differences = Vec::new();
-    for table in tables {
+    for table in tables.iter().filter(|table| table.kind != Kind::Partitioned) {
         let Some(columns) = by_table.get(&table.name) else {
             continue;
         };
@@ -101,8 +107,8 @@ pub(super) async fn unequal_generated(
             .iter()
             .map(|column| sum(&format!("{key}, {column}")))
             .collect();
-        let query = format!("SELECT {} FROM ONLY {}", list.join(", "), table.name);
-        let (theirs, ours) = try_join(source.row(&query), target.row(&query)).await?;
+        let [theirs, ours] = for_both(&list.join(", "), table, "");
+        let (theirs, ours) = try_join(source.row(&theirs), target.row(&ours)).await?;
         for (at, column) in columns.iter().enumerate() {
             if theirs.value(at) != ours.value(at) {
                 differences.push(format!(
@@ -124,11 +130,8 @@ async fn examples(
 ) -> Result<Vec<String>, Failure> {
     let key = table.key.as_ref().unwrap_or(&table.columns);
     let query = |group: &str, filter: &str| {
-        format!(
-            "SELECT {group}, {} FROM ONLY {} WHERE {filter} GROUP BY 1",
-            sums(table),
-            table.name
-        )
+        let list = format!("{group}, {}", sums(table));
+        for_both(&list, table, &format!("WHERE {filter} GROUP BY 1"))
     };
     let mut filter = "true".to_owned();
     let mut digits = 0;
@@ -159,9 +162,9 @@ async fn examples(
 async fn unequal(
     source: &Server,
     target: &Server,
-    query: &str,
+    [theirs, ours]: &[String; 2],
 ) -> Result<BTreeMap<String, &'static str>, Failure> {
-    let (theirs, ours) = try_join(source.query(query), target.query(query)).await?;
+    let (theirs, ours) = try_join(source.query(theirs), target.query(ours)).await?;
     let [theirs, ours] =
         [&theirs, &ours].map(|rows| BTreeMap::from_iter(rows.iter().map(|row| (row.text(0), row))));
     let groups: BTreeSet<&str> = theirs.keys().chain(ours.keys()).copied().collect();

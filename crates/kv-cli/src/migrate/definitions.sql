@@ -9,7 +9,7 @@ WITH schemas AS (
     WHERE deptype = 'e' OR deptype = 'i' AND classid IN ('pg_proc'::regclass, 'pg_cast'::regclass)
 ), relations AS (
     SELECT c.oid, c.oid::regclass::text AS name, relkind, relowner, relacl, reloptions,
-        relrowsecurity, relforcerowsecurity,
+        relrowsecurity, relforcerowsecurity, relispartition, pg_get_expr(relpartbound, c.oid) AS bound,
         CASE relkind WHEN 'v' THEN 'view ' WHEN 'm' THEN 'materialized view ' WHEN 'S' THEN 'sequence '
             WHEN 'c' THEN 'type ' ELSE 'table ' END || c.oid::regclass::text AS title
     FROM pg_class c JOIN schemas s ON s.oid = relnamespace
@@ -77,6 +77,11 @@ SELECT title, concat_ws(' ', format_type(atttypid, atttypmod),
 FROM columns LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
     LEFT JOIN pg_collation c ON c.oid = attcollation
 UNION ALL
+SELECT 'partition key of ' || name, pg_get_partkeydef(oid) FROM relations WHERE relkind = 'p'
+UNION ALL
+SELECT 'partition ' || name, format('OF %s %s', inhparent::regclass, bound)
+FROM relations JOIN pg_inherits ON inhrelid = oid WHERE relispartition
+UNION ALL
 SELECT 'query of ' || title, pg_get_viewdef(oid) FROM relations WHERE relkind IN ('v', 'm')
 UNION ALL
 SELECT format('option %s of %s', split_part(given, '=', 1), title), split_part(given, '=', 2)
@@ -97,6 +102,8 @@ UNION ALL
 SELECT format('constraint %I of %s', conname, coalesce(r.name, t.name)), pg_get_constraintdef(c.oid)
 FROM pg_constraint c LEFT JOIN relations r ON r.oid = conrelid LEFT JOIN types t ON t.oid = contypid
 WHERE contype NOT IN ('n', 't') AND coalesce(r.name, t.name) IS NOT NULL
+    -- These follow from the constraint of a partitioned table, and servers name their copies differently.
+    AND NOT (contype = 'f' AND conparentid <> 0 OR contype = 'c' AND coninhcount > 0 AND relispartition)
 UNION ALL
 SELECT format('%s %I of %s', kind, tgname, name), definition
 FROM relations r JOIN pg_trigger t ON tgrelid = r.oid, LATERAL (VALUES
@@ -147,7 +154,8 @@ UNION ALL
 SELECT format('rule %I of %s', rulename, name), 'one'
 FROM relations r JOIN pg_rewrite ON ev_class = r.oid WHERE rulename <> '_RETURN'
 UNION ALL
-SELECT format('parent %s of %s', inhparent::regclass, name), 'one' FROM relations JOIN pg_inherits ON inhrelid = oid
+SELECT format('parent %s of %s', inhparent::regclass, name), 'one'
+FROM relations JOIN pg_inherits ON inhrelid = oid WHERE NOT relispartition
 UNION ALL
 SELECT format('event trigger %I', evtname), 'one' FROM pg_event_trigger
 UNION ALL

@@ -19,5 +19,6 @@ SELECT 'index ' || i.name,
         SELECT %L || pg_get_indexdef('pg_temp.twin_index'::regclass)$$,
         r.name, substr(pg_get_indexdef(i.oid), length(head)), head)
 FROM pg_index JOIN relations r ON r.oid = indrelid JOIN relations i ON i.oid = indexrelid,
-    format('CREATE %sINDEX %I ON %s ', CASE WHEN indisunique THEN 'UNIQUE ' END, i.relname, r.name) head
+    format('CREATE %sINDEX %I ON %s%s ', CASE WHEN indisunique THEN 'UNIQUE ' END, i.relname,
+        CASE r.relkind WHEN 'p' THEN 'ONLY ' END, r.name) head
 WHERE starts_with(pg_get_indexdef(i.oid), head)

@@ -9,6 +9,7 @@ use crate::failure::Failure;
 pub enum Kind {
     Table,
     Unlogged,
+    /// It has no rows of its own. Its partitions are published and compared like other tables.
     Partitioned,
     Foreign,
     Sequence,
@@ -70,7 +71,7 @@ impl Relation {
     }
 
     pub(super) fn can_move(&self) -> bool {
-        matches!(self.kind, Kind::Table | Kind::Sequence)
+        matches!(self.kind, Kind::Table | Kind::Partitioned | Kind::Sequence)
     }
 }
 
@@ -81,9 +82,9 @@ pub(super) fn name(row: &Row) -> String {
 
 /// The tables and sequences of the target, and whether each is a table.
 pub(super) async fn of_target(target: &Server) -> Result<BTreeMap<String, bool>, Failure> {
-    let query = "SELECT n.nspname, c.relname, c.relkind = 'r'
+    let query = "SELECT n.nspname, c.relname, c.relkind <> 'S'
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-        WHERE c.relkind IN ('r', 'S') AND c.relpersistence <> 't'
+        WHERE c.relkind IN ('r', 'p', 'S') AND c.relpersistence <> 't'
             AND n.nspname NOT IN ('pg_catalog', 'information_schema')";
     let rows = target.query(query).await?;
     Ok(rows.iter().map(|row| (name(row), row.is_true(2))).collect())

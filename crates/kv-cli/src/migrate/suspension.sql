@@ -11,11 +11,12 @@ FROM (
         CASE conrelid WHEN 0 THEN 'DOMAIN' ELSE 'TABLE' END AS kind,
         CASE conrelid WHEN 0 THEN format_type(contypid, NULL) ELSE conrelid::regclass::text END AS name
     FROM pg_constraint c JOIN pg_namespace n ON n.oid = connamespace
-    WHERE contype = 'c' AND nspname !~ '^(pg_|information_schema$)'
+    -- A partition loses and regains a constraint with its parent.
+    WHERE contype = 'c' AND coninhcount = 0 AND nspname !~ '^(pg_|information_schema$)'
 ) checks
 UNION ALL
 SELECT format('state of trigger %I of %s', tgname, tgrelid::regclass), state,
-    format('ALTER TABLE %s DISABLE TRIGGER %I', tgrelid::regclass, tgname),
-    format('ALTER TABLE %s %s TRIGGER %I', tgrelid::regclass, state, tgname), NULL
+    format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', tgrelid::regclass, tgname),
+    format('ALTER TABLE ONLY %s %s TRIGGER %I', tgrelid::regclass, state, tgname), NULL
 FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid AND relpersistence <> 't'
     JOIN (VALUES ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')) states (letter, state) ON letter = tgenabled::text

@@ -199,9 +199,10 @@ impl<'m> Merger<'m, '_> {
         }
         if !self.updated.is_empty() {
             let mut changes = std::mem::take(&mut self.updated);
-            self.writer.move_rows(&mut changes).await?;
+            self.writer
+                .update_or_move(&mut changes, &self.assigned, false, Some(self.results))
+                .await?;
             self.results.count += changes.len() as u64;
-            self.writer.update(&changes, &self.assigned, false).await?;
         }
         if !self.inserted.is_empty() {
             let rows = std::mem::take(&mut self.inserted);

@@ -429,7 +429,9 @@ impl Modifier<'_> {
     ) -> SqlResult<()> {
         // A subquery in SET may have started a WITH query that writes these rows.
         let mut changes = self.unwritten(changes, |(old, _)| old).await?;
-        self.writer.move_rows(&mut changes).await?;
+        if self.modify.table.is_partitioned() {
+            return boxed(|| self.replace_in_partitions(changes, set, is_last)).await;
+        }
         let (width, is_first) = (self.modify.table.columns.len(), self.results.count == 0);
         for (old, new) in &mut changes {
             let others = old.drain(width..).take(self.modify.others);
@@ -455,6 +457,29 @@ impl Modifier<'_> {
         self.writer.update(&changes, assigned, !is_last).await?;
         for (_, new) in &changes {
             self.results.check_views(new, &self.writer).await?;
+        }
+        Ok(())
+    }
+
+    /// The same for a partitioned table. Only the write tells what becomes of a row that moves.
+    async fn replace_in_partitions(
+        &mut self,
+        mut changes: Vec<(Row, Row)>,
+        set: &[(usize, Expr)],
+        is_last: bool,
+    ) -> SqlResult<()> {
+        let assigned = Vec::from_iter(set.iter().map(|(position, _)| *position));
+        self.writer
+            .update_or_move(&mut changes, &assigned, !is_last, Some(&self.results))
+            .await?;
+        for (old, mut new) in changes {
+            self.results.check_views(&new, &self.writer).await?;
+            new.extend(
+                old.into_iter()
+                    .skip(self.modify.table.columns.len())
+                    .take(self.modify.others),
+            );
+            self.results.add(|| new, &self.writer)?;
         }
         Ok(())
     }

@@ -427,12 +427,11 @@ impl Writer<'_> {
             }
             changes.extend(self.assign(row, assigned, new).await?);
             if self.fires_before_rows() || self.is_row_by_row {
-                self.move_rows(&mut changes).await?;
-                Box::pin(self.update(&std::mem::take(&mut changes), assigned, false)).await?;
+                Box::pin(self.update_or_move(&mut std::mem::take(&mut changes), assigned, false, None))
+                    .await?;
             }
         }
-        self.move_rows(&mut changes).await?;
-        self.update(&changes, assigned, may_wait).await
+        self.update_or_move(&mut changes, assigned, may_wait, None).await
     }
 
     /// A row before and after it gets these values. `None`: a trigger skips it.

@@ -380,7 +380,16 @@ impl<'r> Writer<'r> {
 
     pub(crate) fn failing(&self, code: &'static str, what: String, row: &Row) -> SqlError {
         let mut error = SqlError::new(code, what);
-        error.detail = failing_row(&self.table, row, &self.rules.assigned, &self.env);
+        // The privileges and policies of the table that the statement names decide what is shown.
+        error.detail = match self.member() {
+            Some(member) => failing_row(
+                &member.root,
+                &self.as_named(row).into(),
+                &member.assigned,
+                &self.env,
+            ),
+            None => failing_row(&self.table, row, &self.rules.assigned, &self.env),
+        };
         error
     }
 

@@ -24,6 +24,7 @@ impl Template {
             let mut copy = Index {
                 name: String::new(),
                 is_primary: Some(index.oid) == primary,
+                is_building: false,
                 is_clustered: false,
                 inherited_from: None,
                 is_replica_identity: false,
@@ -47,7 +48,7 @@ impl Template {
         };
         source
             .shown_indexes()
-            .filter(|index| !index.is_building)
+            .filter(|index| !index.is_building || source.is_partitioned())
             .map(copy)
             .collect()
     }
@@ -112,25 +113,27 @@ impl Ddl<'_> {
         Ok(Template(source))
     }
 
-    /// The rows of the new table may have other columns.
     fn refuse_whole_rows(&self, source: &Table) -> SqlResult<()> {
         let of_indexes = source.indexes.iter().flat_map(Index::expressions);
-        for text in source
+        let mut all = source
             .checks
             .iter()
             .map(|check| &check.condition)
-            .chain(of_indexes)
+            .chain(of_indexes);
+        all.try_for_each(|text| self.refuse_whole_row(source, text))
+    }
+
+    /// Refuses an expression that another table is to share. The rows of that have another type.
+    pub(super) fn refuse_whole_row(&self, source: &Table, text: &str) -> SqlResult<()> {
+        match self
+            .binder()
+            .expression_definition(text, Some(source), None)?
+            .0
+            .uses_whole_row()
         {
-            if self
-                .binder()
-                .expression_definition(text, Some(source), None)?
-                .0
-                .uses_whole_row()
-            {
-                return Err(SqlError::no_feature("cannot convert whole-row table reference"));
-            }
+            true => Err(SqlError::no_feature("cannot convert whole-row table reference")),
+            false => Ok(()),
         }
-        Ok(())
     }
 
     /// The relation after LIKE, in the form of a table.

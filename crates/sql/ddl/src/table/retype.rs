@@ -38,12 +38,7 @@ impl Ddl<'_> {
         column.collation = self.column_collation(collation, ty.oid)?;
         self.require_storable(name, ty.oid)?;
         let value = self.converted(old, column, ty, using)?;
-        if column.identity.is_some() {
-            require_integer(ty.oid)?;
-            let sequence = self.identity_sequence(old, column)?;
-            self.change_sequence(sequence, &[SequenceOption::As(Box::new(type_name.clone()))])
-                .await?;
-        }
+        self.retype_identity(old, column, ty, type_name).await?;
         let declared = self.catalog.declare_column(column.id, String::new(), ty);
         let ty = declared.ty;
         if using.is_some() || !column.keeps_values_as(ty) || self.is_in_index_expression(old, column.id) {
@@ -56,6 +51,23 @@ impl Ddl<'_> {
         column.domain = declared.domain;
         (column.ty, column.storage, column.compression) = (ty, None, None);
         Ok(())
+    }
+
+    /// Gives the sequence of an identity column the new type.
+    pub(super) async fn retype_identity(
+        &mut self,
+        table: &Table,
+        column: &Column,
+        ty: Type,
+        name: &TypeName,
+    ) -> SqlResult<()> {
+        if column.identity.is_none() {
+            return Ok(());
+        }
+        require_integer(ty.oid)?;
+        let sequence = self.identity_sequence(table, column)?;
+        self.change_sequence(sequence, &[SequenceOption::As(Box::new(name.clone()))])
+            .await
     }
 
     /// The new value of a column, over the row as it was before the statement.
@@ -94,7 +106,7 @@ impl Ddl<'_> {
             })
     }
 
-    fn is_in_index_expression(&self, table: &Table, column: u32) -> bool {
+    pub(super) fn is_in_index_expression(&self, table: &Table, column: u32) -> bool {
         let mut all = table.indexes.iter().flat_map(Index::expressions);
         all.any(|text| self.columns_read(table, text).contains(&column))
     }

@@ -28,7 +28,7 @@ impl Ddl<'_> {
         which: DomainConstraints,
         is_wanted: &(dyn Fn(&Column) -> bool + Sync),
     ) -> SqlResult<()> {
-        if !table.columns.iter().any(is_wanted) || !self.catalog.has_domains() {
+        if table.is_partitioned() || !table.columns.iter().any(is_wanted) || !self.catalog.has_domains() {
             return Ok(());
         }
         let (env, mut checks, mut used) = (Acting::caller(self.env()), Vec::new(), Vec::new());
@@ -107,6 +107,10 @@ impl Ddl<'_> {
             .collect();
         for old in tables {
             self.require_expressions(&old)?;
+            if old.is_partitioned() {
+                self.refuse_reshaped_key(&old, &reshaped)?;
+                continue;
+            }
             let mut values = NewValues::new();
             for (position, column) in old.columns.iter().enumerate() {
                 let catalogs = (&*before, &self.catalog);

@@ -5,49 +5,87 @@
 
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::write::{Results, Writer};
 
 impl Writer<'_> {
-    /// Moves the new rows that [`Self::updated_row`] has left without a locator, and gives them
-    /// one. Removes the changes that a trigger skips.
-    pub(crate) async fn move_rows(&mut self, changes: &mut Vec<(Row, Row)>) -> SqlResult<()> {
+    /// [`Self::update`] for any table. In a partitioned one, it moves the new rows that
+    /// [`Self::updated_row`] has left without a locator. `changes` then has the rows as stored.
+    pub(crate) async fn update_or_move(
+        &mut self,
+        changes: &mut Vec<(Row, Row)>,
+        assigned: &[usize],
+        may_wait: bool,
+        results: Option<&Results<'_>>,
+    ) -> SqlResult<()> {
         match self.table.is_partitioned() {
-            true => Box::pin(self.move_between_leaves(changes)).await,
-            false => Ok(()),
+            true => Box::pin(self.update_partitions(changes, assigned, may_wait, results)).await,
+            false => self.update(changes, assigned, may_wait).await,
         }
     }
 
-    async fn move_between_leaves(&mut self, changes: &mut Vec<(Row, Row)>) -> SqlResult<()> {
-        let mut moving = Vec::new();
-        for (position, (old, new)) in changes.iter().enumerate() {
-            if self.locator(new).is_none() {
-                self.refuse_inner_references(self.home_of(old)?)?;
-                self.open(self.route(new)?).await?;
-                moving.push(position);
-            }
+    async fn update_partitions(
+        &mut self,
+        changes: &mut Vec<(Row, Row)>,
+        assigned: &[usize],
+        may_wait: bool,
+        results: Option<&Results<'_>>,
+    ) -> SqlResult<()> {
+        let moves = Vec::from_iter(changes.iter().map(|(_, new)| self.locator(new).is_none()));
+        for ((old, new), _) in changes.iter().zip(&moves).filter(|(_, moves)| **moves) {
+            self.refuse_inner_references(self.home_of(old)?)?;
+            self.open(self.route(new)?).await?;
         }
-        let is_observed = self.leaves().any(|leaf| leaf.triggers.is_some());
-        for positions in moving.chunks(if is_observed { 1 } else { usize::MAX }) {
-            let deleted = self.move_out(changes, positions).await?;
-            self.move_in(changes, deleted).await?;
-        }
-        let moved = Vec::from_iter(
-            moving
-                .iter()
-                .map(|at| &changes[*at])
-                .filter(|(_, new)| self.locator(new).is_some())
-                .cloned(),
-        );
-        let places = self.places(moved.iter().map(|(old, _)| old));
-        self.children_of_updated(&moved, &places)?;
-        if let Some(triggers) = &self.triggers {
-            for (old, new) in &moved {
-                triggers.capture(self.run, Event::Update, [Some(old), Some(new)])?;
-            }
+        // Triggers see one row after another. Otherwise all keys are given up before any is taken.
+        let is_observed = self.triggers.is_some() || self.leaves().any(|leaf| leaf.triggers.is_some());
+        let all = Vec::from_iter(0..changes.len());
+        for run in all.chunk_by(|a, b| !(is_observed && (moves[*a] || moves[*b]))) {
+            let (moving, staying): (Vec<usize>, Vec<usize>) = run.iter().partition(|at| moves[**at]);
+            let deleted = self.move_out(changes, &moving).await?;
+            self.update_staying(changes, &staying, assigned, may_wait).await?;
+            self.move_in(changes, &deleted, results).await?;
+            self.finish_moves(deleted.iter().map(|at| changes[*at].clone()).collect())?;
         }
         changes.retain(|(_, new)| self.locator(new).is_some());
+        Ok(())
+    }
+
+    async fn update_staying(
+        &mut self,
+        changes: &[(Row, Row)],
+        positions: &[usize],
+        assigned: &[usize],
+        may_wait: bool,
+    ) -> SqlResult<()> {
+        let homes = positions
+            .iter()
+            .map(|at| Ok((self.home_of(&changes[*at].0)?, &changes[*at])));
+        for (oid, changes) in self.batches(homes.collect::<SqlResult<_>>()?, false) {
+            let mut leaf = self.lend(oid)?;
+            let own = Vec::from_iter(
+                changes
+                    .iter()
+                    .map(|(old, new)| (leaf.as_own(old), leaf.as_own(new))),
+            );
+            leaf.update(&own, &leaf.own_positions(assigned.to_vec()), may_wait)
+                .await?;
+            self.put_back(leaf);
+        }
+        Ok(())
+    }
+
+    /// Tells foreign keys and transition tables of rows that have left their partitions. One that a
+    /// trigger has kept from arriving is deleted.
+    fn finish_moves(&mut self, mut moved: Vec<(Row, Row)>) -> SqlResult<()> {
+        let lost = moved.extract_if(.., |(_, new)| self.locator(new).is_none());
+        let lost = Vec::from_iter(lost.map(|(old, _)| old));
+        self.children_of_deleted(&lost, &self.places(lost.iter()))?;
+        self.children_of_updated(&moved, &self.places(moved.iter().map(|(old, _)| old)))?;
+        for ((old, new), triggers) in moved.iter().zip(self.triggers.iter().cycle()) {
+            triggers.capture(self.run, Event::Update, [Some(old), Some(new)])?;
+        }
         Ok(())
     }
 
@@ -74,10 +112,13 @@ impl Writer<'_> {
     }
 
     /// Inserts new rows, and replaces them by what was stored.
-    async fn move_in(&mut self, changes: &mut [(Row, Row)], positions: Vec<usize>) -> SqlResult<()> {
-        let homes = positions
-            .into_iter()
-            .map(|at| Ok((self.route(&changes[at].1)?, at)));
+    async fn move_in(
+        &mut self,
+        changes: &mut [(Row, Row)],
+        positions: &[usize],
+        results: Option<&Results<'_>>,
+    ) -> SqlResult<()> {
+        let homes = positions.iter().map(|at| Ok((self.route(&changes[*at].1)?, *at)));
         for (oid, positions) in self.batches(homes.collect::<SqlResult<_>>()?, false) {
             let (mut leaf, mut rows) = (self.lend_to_move(oid, Event::Insert)?, Vec::new());
             for position in positions {
@@ -87,6 +128,9 @@ impl Writer<'_> {
                 }
                 if let Some(mut new) = new {
                     leaf.generate(&mut new)?;
+                    if let Some(results) = results {
+                        results.check_policies(PolicyStage::Update, &new, &leaf).await?;
+                    }
                     changes[position].1 = leaf.as_named(&new).into_owned();
                     rows.push(new);
                 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Event, Table, Timing};
-use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::logical::OnConflict;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -33,6 +33,8 @@ pub(crate) struct Partitions<'r> {
 /// What the writer of a leaf knows of the table that the statement names.
 pub(crate) struct Membership {
     pub(crate) root: Arc<Table>,
+    /// The positions of its columns to which the statement gives values.
+    pub(crate) assigned: Vec<usize>,
     pub(crate) layout: Layout,
     /// Those of that table, for their transition tables.
     pub(crate) triggers: Option<Arc<Triggers>>,
@@ -223,8 +225,7 @@ impl<'r> Writer<'r> {
         };
         let table = Arc::new(self.env.catalog.table(oid).ok_or_else(missing_leaf)?.clone());
         let (layout, (events, assigned)) = (Layout::new(root, &table), &partitions.commands);
-        let mut rules = run.session.definitions.rules(&table, &self.env)?;
-        rules.assigned = layout.positions(&self.rules.assigned);
+        let rules = run.session.definitions.rules(&table, &self.env)?;
         if let Some(published) = &rules.published {
             events
                 .iter()
@@ -244,13 +245,18 @@ impl<'r> Writer<'r> {
             &layout.positions(assigned),
             &self.env,
         );
-        // The scans of the statement must not see what triggers write.
-        if leaf.triggers.is_some() {
+        // The plan has chosen its mode of writing without the rules that only this leaf has.
+        if leaf.triggers.is_some() || leaf.rules.conditions().any(Expr::can_wait) {
             run.freeze()?;
         }
-        leaf.is_row_by_row = self.is_row_by_row;
+        leaf.is_row_by_row = self.is_row_by_row
+            || leaf
+                .rules
+                .conditions()
+                .any(|condition| self.env.catalog.calls_observer(condition));
         leaf.partitions.as_mut().ok_or_else(missing_leaf)?.member = Some(Membership {
             root: root.clone(),
+            assigned: self.rules.assigned.clone(),
             layout,
             triggers: self.triggers.clone(),
             is_moving: false,
@@ -288,7 +294,8 @@ impl<'r> Writer<'r> {
             let place = places
                 .get(&oid)
                 .copied()
-                .filter(|place| !keeps_order || place + 1 == batches.len());
+                .filter(|place| !keeps_order || place + 1 == batches.len())
+                .filter(|_| !self.leaf(oid).is_ok_and(|leaf| leaf.is_row_by_row));
             match place {
                 Some(place) => batches[place].1.push(item),
                 None => {
@@ -374,37 +381,6 @@ impl<'r> Writer<'r> {
             named[position] = Datum::Null;
         }
         Ok(Some(named))
-    }
-
-    /// [`Self::update`] for a partitioned table, after [`Self::move_rows`].
-    pub(crate) fn update_routed<'a>(
-        &'a mut self,
-        changes: &'a [(Row, Row)],
-        assigned: &'a [usize],
-        may_wait: bool,
-    ) -> Work<'a> {
-        Box::pin(async move {
-            let mut staying = Vec::with_capacity(changes.len());
-            for change in changes {
-                let home = self.home_of(&change.0)?;
-                if home == self.home_of(&change.1)? {
-                    staying.push((home, change));
-                }
-            }
-
-            for (oid, changes) in self.batches(staying, false) {
-                let mut leaf = self.lend(oid)?;
-                let own = Vec::from_iter(
-                    changes
-                        .iter()
-                        .map(|(old, new)| (leaf.as_own(old), leaf.as_own(new))),
-                );
-                leaf.update(&own, &leaf.own_positions(assigned.to_vec()), may_wait)
-                    .await?;
-                self.put_back(leaf);
-            }
-            Ok(())
-        })
     }
 
     /// [`Self::may_delete`] for a partitioned table.

@@ -68,9 +68,6 @@ impl Writer<'_> {
         assigned: &[usize],
         may_wait: bool,
     ) -> SqlResult<()> {
-        if self.table.is_partitioned() {
-            return self.update_routed(changes, assigned, may_wait).await;
-        }
         let mut known = self.next_update.take();
         let widened = self
             .before_rows()

@@ -11,7 +11,7 @@ use meridian_sql_types::types::text::truncate_name;
 
 use super::owned::Owned;
 use super::routine::Support;
-use super::{FIRST_OID, Index, Object, Trigger, TypeDefinition};
+use super::{FIRST_OID, Index, Object, Timing, Trigger, TypeDefinition};
 
 /// The operators that can read a literal as `hstore` although nothing else has that type.
 const HSTORE_OPERATORS: [&str; 4] = ["%%", "%#", "#=", "->"];
@@ -43,6 +43,8 @@ pub(super) enum Term {
     Partition(Oid, Vec<u8>),
     /// The parent of a partition that is partitioned itself.
     Subpartitioned(Oid),
+    /// The parent of a partition with a BEFORE trigger for rows that it has not inherited.
+    OwnTrigger(Oid),
     /// An enum, a domain, an array of one, or the object that defines any other type.
     UsesType(Oid),
     /// An extension whose types, functions or views the object may use.
@@ -102,6 +104,16 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
                         .map(|slot| Term::Partition(of.parent, slot)),
                 );
                 terms.extend(table.is_partitioned().then_some(Term::Subpartitioned(of.parent)));
+                let is_own = |it: &Trigger| {
+                    it.inherited_from.is_none() && it.is_for_rows && it.timing == Timing::Before
+                };
+                terms.extend(
+                    table
+                        .triggers
+                        .iter()
+                        .any(is_own)
+                        .then_some(Term::OwnTrigger(of.parent)),
+                );
             }
             if table.indexes.iter().any(Index::is_inverted) {
                 terms.push(Term::Group(Group::Inverted));

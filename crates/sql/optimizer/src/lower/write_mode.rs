@@ -30,7 +30,11 @@ pub(super) fn choose(statement: &Plan, catalog: &Catalog) -> WriteMode {
                 .rules
                 .conditions()
                 .for_each(|condition| condition.walk(&mut note));
-            triggers_read_sequences |= reads_sequences_before_rows(&modify.table, catalog);
+            let mut tables = catalog
+                .triggered_descendants(&modify.table)
+                .into_iter()
+                .chain([&*modify.table]);
+            triggers_read_sequences |= tables.any(|table| reads_sequences_before_rows(table, catalog));
         }
     });
     if reads_sequences

@@ -81,9 +81,13 @@ impl Ddl<'_> {
         wanted: &(dyn Fn(Oid) -> bool + Sync),
     ) -> SqlResult<()> {
         for check in parent.checks.iter().filter(|check| wanted(check.oid)) {
+            self.refuse_whole_row(parent, &check.condition)?;
             self.inherit_check(table, check).await?;
         }
         for index in parent.shown_indexes().filter(|index| wanted(index.oid)) {
+            index
+                .expressions()
+                .try_for_each(|text| self.refuse_whole_row(parent, text))?;
             self.inherit_index(table, parent, index).await?;
         }
         for key in parent.foreign_keys.iter().filter(|key| wanted(key.oid)) {
@@ -198,7 +202,8 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::DUPLICATE_OBJECT, what));
         }
         let (oid, comment, enabled) = match old {
-            Some(old) => (old.oid, old.comment, old.enabled),
+            Some(renamed) if renamed.name != trigger.name => (renamed.oid, renamed.comment, renamed.enabled),
+            Some(replaced) => (replaced.oid, replaced.comment, trigger.enabled),
             None => (self.oid().await?, None, trigger.enabled),
         };
         table.triggers.push(Trigger {

@@ -1,5 +1,7 @@
 //! PARTITION BY, and the limits that it sets for a table's constraints.
 
+use std::collections::BTreeSet;
+
 use meridian_sql_ir::catalog::partition::{KeyPart, PartitionKey, Strategy};
 use meridian_sql_ir::catalog::{Index, IndexColumn, Table};
 use meridian_sql_ir::expr::Expr;
@@ -76,6 +78,9 @@ impl Ddl<'_> {
             .index_column(table, &method, element)
             .map_err(as_of_partition_key)?;
         let value = self.key_value(table, &key)?;
+        if let Some(text) = &key.expression {
+            self.refuse_whole_row(table, text)?;
+        }
         if value.columns().is_empty() {
             return Err(invalid("cannot use constant expression as partition key"));
         }
@@ -114,6 +119,26 @@ impl Ddl<'_> {
                 "a partition key has a column that does not exist",
             )),
         }
+    }
+
+    /// Refuses to change the attributes of these types if a partition key has values of one. Its
+    /// bounds and hashes depend on them.
+    pub(in crate::table) fn refuse_reshaped_key(
+        &self,
+        table: &Table,
+        types: &BTreeSet<Oid>,
+    ) -> SqlResult<()> {
+        for part in table.partition_key.iter().flat_map(|key| &key.parts) {
+            let ty = self.key_value(table, &part.key).map(|value| value.ty.oid);
+            if !ty.is_ok_and(|ty| self.catalog.nested_types([ty]).is_disjoint(types)) {
+                return Err(SqlError::no_feature(format!(
+                    "cannot alter a type that the partition key of \"{}\" uses",
+                    table.name
+                ))
+                .hint("Move the rows to a table with another partition key first."));
+            }
+        }
+        Ok(())
     }
 
     /// Refuses to `verb` a column that the partition key of its table uses.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{ColumnAction, ColumnProperty, ConstraintKind, TableAction, Triggers};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -56,6 +57,10 @@ impl Ddl<'_> {
             self.inherit_parts(&mut table, &parent, &|part| changed.contains(&part))
                 .await?;
             changed.extend(counterparts(&table, &parent, &|part| changed.contains(&part)));
+            // A trigger runs with the privileges of whoever writes the partition.
+            if table.triggers != old.triggers && self.before.table(table.oid).is_some() {
+                self.require(table.oid, Privilege::Trigger)?;
+            }
             if self.catalog.table(table.oid) != Some(&table) {
                 self.put_table(table);
             }
@@ -98,7 +103,10 @@ impl Ddl<'_> {
         }
         let mut changes = Vec::new();
         for old in Vec::from_iter(self.catalog.descendants(&table).into_iter().cloned()) {
-            changes.push(self.follow(old, (&root, &table), actions)?);
+            if actions.iter().any(reaches_partitions) {
+                self.require_owner(old.oid)?;
+            }
+            changes.push(self.follow(old, (&root, &table), actions).await?);
         }
         let is_altered = |oid: &Oid| {
             let check = |table: &Table| table.checks.iter().find(|check| check.oid == *oid).cloned();
@@ -115,7 +123,7 @@ impl Ddl<'_> {
     }
 
     /// Changes the columns, names and switches of a descendant as the statement has the root's.
-    fn follow(
+    async fn follow(
         &mut self,
         old: Table,
         (root, altered): (&Alteration<'_>, &Table),
@@ -132,6 +140,15 @@ impl Ddl<'_> {
         }
         for action in actions {
             self.follow_action(&mut table, altered, action)?;
+            if let TableAction::AlterColumn {
+                name,
+                action: ColumnAction::SetType { type_name, .. },
+            } = action
+                && let Some(column) = find_column(&table, &name.value)
+            {
+                self.retype_identity(&change.old, column, column.ty, type_name)
+                    .await?;
+            }
         }
         // ADD PRIMARY KEY makes columns NOT NULL too.
         for column in altered.visible().filter(|column| column.not_null) {
@@ -146,6 +163,15 @@ impl Ddl<'_> {
             .iter()
             .map(|(id, value)| Ok((own(id), over(value, &root.old, &change.old)?)));
         change.values = values.collect::<SqlResult<NewValues>>()?;
+        // The expressions of its own indexes may mean something else for the new type.
+        for (position, column) in change.old.columns.iter().enumerate() {
+            if change.retyped.contains(&column.id) && self.is_in_index_expression(&change.old, column.id) {
+                change
+                    .values
+                    .entry(column.id)
+                    .or_insert_with(|| Expr::column(position, column.ty));
+            }
+        }
         if table != change.old {
             self.put_table(table);
         }
@@ -325,6 +351,20 @@ fn over(value: &Expr, root: &Table, table: &Table) -> SqlResult<Expr> {
             "USING with a system column or a dropped column of a partitioned table",
         )),
     }
+}
+
+/// Whether an action changes the partitions of its table too.
+fn reaches_partitions(action: &TableAction) -> bool {
+    use TableAction as A;
+    !matches!(
+        action,
+        A::Owner(_)
+            | A::RowSecurity(_)
+            | A::ForceRowSecurity(_)
+            | A::ReplicaIdentity(_)
+            | A::SetTablespace(_)
+            | A::SetLogged(_)
+    )
 }
 
 fn must_recurse(table: &Table, action: &TableAction) -> bool {

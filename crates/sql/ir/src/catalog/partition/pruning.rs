@@ -150,3 +150,163 @@ impl Catalog {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_sql_types::Oid;
+
+    use super::super::{BoundValue, PartitionOf, RangeValue};
+    use super::*;
+    use crate::catalog::{IndexColumn, Object, PUBLIC};
+
+    const PARENT: Oid = Oid(20_000);
+
+    fn part() -> KeyPart {
+        KeyPart {
+            key: IndexColumn::new(1),
+            ordered_by: None,
+        }
+    }
+
+    /// 0 is MINVALUE, and 9 is MAXVALUE.
+    fn end(numbers: [i32; 2]) -> Vec<RangeValue> {
+        let value = |number| match number {
+            0 => RangeValue::Min,
+            9 => RangeValue::Max,
+            _ => RangeValue::Value(BoundValue {
+                value: Vec::new(),
+                key: part().encode(&Datum::Int4(number), &Context::default()).unwrap(),
+            }),
+        };
+        numbers.map(value).into()
+    }
+
+    /// Ranges of a key with two parts. They leave a gap, and the default partition is the last.
+    fn catalog() -> Catalog {
+        let ends = [
+            ([0, 0], [2, 0]),
+            ([2, 0], [2, 3]),
+            ([2, 3], [3, 9]),
+            ([4, 2], [9, 9]),
+        ];
+        let ranges = ends.map(|(from, to)| Bound::Range {
+            from: end(from),
+            to: end(to),
+        });
+        let table = |oid: u32| Table::new(Oid(oid), PUBLIC, oid.to_string(), String::new());
+        let partitions = ranges
+            .into_iter()
+            .chain([Bound::Default])
+            .zip(1..)
+            .map(|(bound, number)| Table {
+                partition_of: Some(Box::new(PartitionOf {
+                    parent: PARENT,
+                    bound,
+                    revision: 0,
+                })),
+                ..table(PARENT.0 + number)
+            });
+        let parent = Table {
+            partition_key: Some(Box::new(PartitionKey {
+                strategy: Strategy::Range,
+                parts: vec![part(), part()],
+                revision: 0,
+            })),
+            ..table(PARENT.0)
+        };
+        Catalog::new(1, partitions.chain([parent]).map(Object::Table))
+    }
+
+    /// Each kind of knowledge about a value, with the values from 1 to 5 and NULL that it admits.
+    fn cases() -> Vec<(Allowed, Vec<Datum>)> {
+        let numbers =
+            |is_kept: &dyn Fn(i32) -> bool| Vec::from_iter((1..6).filter(|n| is_kept(*n)).map(Datum::Int4));
+        let among = |values: Vec<Datum>| {
+            (
+                Allowed {
+                    among: Some(values.clone()),
+                    ..Allowed::default()
+                },
+                values,
+            )
+        };
+        let mut all = vec![
+            (
+                Allowed::default(),
+                [numbers(&|_| true), vec![Datum::Null]].concat(),
+            ),
+            among(vec![Datum::Null]),
+        ];
+        for limit in 1..6 {
+            all.push(among(vec![Datum::Int4(limit)]));
+            for is_included in [false, true] {
+                let limits = vec![(Datum::Int4(limit), is_included)];
+                let is_at = |n| n == limit && is_included;
+                all.push((
+                    Allowed {
+                        lower: limits.clone(),
+                        ..Allowed::default()
+                    },
+                    numbers(&|n| n > limit || is_at(n)),
+                ));
+                all.push((
+                    Allowed {
+                        upper: limits,
+                        ..Allowed::default()
+                    },
+                    numbers(&|n| n < limit || is_at(n)),
+                ));
+            }
+        }
+        all
+    }
+
+    fn pruned(catalog: &Catalog, allowed: &[Allowed]) -> Option<Vec<u32>> {
+        let found = catalog.prune(catalog.table(PARENT).unwrap(), allowed, &Context::default());
+        Some(
+            found
+                .unwrap()?
+                .iter()
+                .map(|table| table.oid.0 - PARENT.0)
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn pruning_keeps_the_partition_of_every_allowed_row() {
+        let (catalog, context) = (catalog(), Context::default());
+        let parent = catalog.table(PARENT).unwrap();
+        for (first, xs) in cases() {
+            for (second, ys) in cases() {
+                let allowed = [first.clone(), second];
+                let Some(kept) = pruned(&catalog, &allowed) else {
+                    continue;
+                };
+                for row in xs
+                    .iter()
+                    .flat_map(|x| ys.iter().map(move |y| [x.clone(), y.clone()]))
+                {
+                    let home = catalog.partition_for(parent, &row, &context).unwrap().unwrap();
+                    assert!(kept.contains(&(home.oid.0 - PARENT.0)), "{row:?} for {allowed:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_default_partition_remains_only_for_gaps_and_nulls() {
+        let (catalog, any) = (catalog(), Allowed::default());
+        let equal = |number| Allowed {
+            among: Some(vec![Datum::Int4(number)]),
+            ..any.clone()
+        };
+        let present = Allowed {
+            is_not_null: true,
+            ..any.clone()
+        };
+        assert_eq!(pruned(&catalog, &[equal(2), present.clone()]), Some(vec![2, 3]));
+        assert_eq!(pruned(&catalog, &[equal(2), any.clone()]), Some(vec![2, 3, 5]));
+        assert_eq!(pruned(&catalog, &[equal(4), present]), Some(vec![4, 5]));
+        assert_eq!(pruned(&catalog, &[any.clone(), equal(1)]), None);
+    }
+}

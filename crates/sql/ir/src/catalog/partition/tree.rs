@@ -70,6 +70,21 @@ impl Catalog {
         all
     }
 
+    /// Its descendants that have a BEFORE trigger for rows of their own.
+    pub fn triggered_descendants(&self, table: &Table) -> Vec<&Table> {
+        if !table.is_partitioned() {
+            return Vec::new();
+        }
+        let parents = self
+            .partitioned_descendants(table.oid)
+            .into_iter()
+            .map(|inner| inner.oid);
+        let found = parents
+            .chain([table.oid])
+            .flat_map(|parent| self.find(Term::OwnTrigger(parent)));
+        found.filter_map(|it| it.as_table()).collect()
+    }
+
     /// The partition that takes the rows for which there is no other.
     pub fn default_partition(&self, parent: Oid) -> Option<&Table> {
         self.table(self.contents.last(Term::Partition(parent, vec![DEFAULT]))?)

@@ -3,10 +3,15 @@
 //! A dump loads each partition by itself, so the values are PostgreSQL's for the usual types.
 //! Stored rows depend on them: they must never change.
 
-use meridian_sql_types::Datum;
-use meridian_sql_types::encoding::key;
-use meridian_sql_types::types::numeric;
-use meridian_sql_types::value::Numeric;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bigdecimal::BigDecimal;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::opaque::citext::sort_key;
+use meridian_sql_types::types::{inet, numeric};
+use meridian_sql_types::value::{Json, Numeric, Span};
+use meridian_sql_types::{Datum, Oid};
 
 use super::extended;
 
@@ -40,19 +45,76 @@ fn of_value(value: &Datum) -> u64 {
         Datum::Oid(oid) => of_bytes(&oid.0.to_le_bytes()),
         Datum::Float4(number) => of_float((*number).into()),
         Datum::Float8(number) => of_float(*number),
-        Datum::Numeric(number) => of_numeric(number),
-        Datum::Text(text) => of_bytes(text.as_bytes()),
+        Datum::Numeric(Numeric::Finite(number)) => of_numeric(number),
+        Datum::Numeric(_) => SEED,
+        Datum::Text(text) | Datum::Json(text) => of_bytes(text.as_bytes()),
         Datum::Bytea(bytes) => of_bytes(bytes),
         Datum::Uuid(bytes) => of_bytes(bytes),
-        Datum::Array(array) => {
-            let hashes = array.values.iter().map(of_value);
-            hashes.fold(1, |all: u64, element| all.wrapping_mul(31).wrapping_add(element))
+        Datum::Inet(value) => {
+            let family = if value.address.is_ipv4() { 2 } else { 3 };
+            of_bytes(&[vec![family, value.bits], inet::octets(*value)].concat())
         }
-        other => {
-            let mut encoded = Vec::new();
-            key::append(other, false, &mut encoded);
-            of_bytes(&encoded)
+        Datum::Jsonb(json) => of_jsonb(json),
+        // PostgreSQL hashes the OID of the label, which no dump keeps.
+        Datum::Enum(value) => of_integer(value.ordinal),
+        Datum::Array(array) => of_list(1, array.values.iter().map(of_value)),
+        Datum::Record(fields) => with_stack(|| of_list(0, fields.iter().map(of_value))),
+        Datum::Range(range) if range.ty.is_multirange() => of_list(1, range.spans.iter().map(of_span)),
+        Datum::Range(range) => range
+            .spans
+            .first()
+            .map_or_else(|| rotated(of_integer(1)), of_span),
+        Datum::Opaque(Oid::PG_LSN | Oid::XID8, bytes) => {
+            of_integer(bytes.first_chunk().copied().map_or(0, i64::from_be_bytes))
         }
+        Datum::Opaque(ty, bytes) => of_bytes(&sort_key(*ty, bytes)),
+    }
+}
+
+fn of_list(start: u64, hashes: impl Iterator<Item = u64>) -> u64 {
+    hashes.fold(start, |all, next| all.wrapping_mul(31).wrapping_add(next))
+}
+
+/// Rotates each half by one bit.
+fn rotated(hash: u64) -> u64 {
+    u64::from(((hash >> 32) as u32).rotate_left(1)) << 32 | u64::from((hash as u32).rotate_left(1))
+}
+
+/// Hashes the ends, and bits that tell their kinds. The lowest bit is that of an empty range.
+fn of_span(span: &Span) -> u64 {
+    let end = |bound: &Bound<Datum>| match bound {
+        Bound::Excluded(value) => (0, of_value(value)),
+        Bound::Included(value) => (2, of_value(value)),
+        Bound::Unbounded => (8, 0),
+    };
+    let ((lower_kind, lower), (upper_kind, upper)) = (end(&span.lower), end(&span.upper));
+    rotated(of_integer(lower_kind | upper_kind << 1) ^ lower) ^ upper
+}
+
+const JSON_ARRAY: u64 = 0x4000_0000_4000_0000;
+const JSON_OBJECT: u64 = 0x2000_0000_2000_0000;
+
+fn of_jsonb(json: &Json) -> u64 {
+    match json {
+        Json::Array(all) if all.is_empty() => SEED,
+        Json::Object(all) if all.is_empty() => SEED,
+        Json::Array(_) | Json::Object(_) => with_json(0, json),
+        // A scalar counts as an array of one element.
+        _ => with_json(JSON_ARRAY, json),
+    }
+}
+
+/// Continues a hash with the keys and scalars of a value.
+fn with_json(hash: u64, json: &Json) -> u64 {
+    let member =
+        |hash, (key, value): &(Arc<str>, Json)| with_json(rotated(hash) ^ of_bytes(key.as_bytes()), value);
+    match json {
+        Json::Null => rotated(hash) ^ (SEED + 1),
+        Json::Bool(value) => rotated(hash) ^ of_integer((*value).into()),
+        Json::Number(number) => rotated(hash) ^ of_numeric(number),
+        Json::String(text) => rotated(hash) ^ of_bytes(text.as_bytes()),
+        Json::Array(all) => with_stack(|| all.iter().fold(hash ^ JSON_ARRAY, with_json)),
+        Json::Object(all) => with_stack(|| all.iter().fold(hash ^ JSON_OBJECT, member)),
     }
 }
 
@@ -74,10 +136,7 @@ fn of_float(number: f64) -> u64 {
 }
 
 /// Hashes the digits to the base 10,000 without the zeros at either end, and their weight.
-fn of_numeric(number: &Numeric) -> u64 {
-    let Numeric::Finite(number) = number else {
-        return SEED;
-    };
+fn of_numeric(number: &BigDecimal) -> u64 {
     let (integer, scale) = numeric::normalized(number);
     let decimal = numeric::magnitude_digits(&integer);
     if decimal == "0" {

@@ -189,29 +189,11 @@ pub const SETS: &[&[SetFunction]] = &[
             &[("", Oid::INT4)],
             subscripts,
         ),
-        // No table has partitions.
-        SetFunction::new(
-            "pg_partition_ancestors",
-            &[Oid::REGCLASS],
-            &[("relid", Oid::REGCLASS)],
-            |_, _| Ok(rows(std::iter::empty())),
-        ),
         SetFunction::new(
             "pg_options_to_table",
             &[Oid(1009)],
             &[("option_name", Oid::TEXT), ("option_value", Oid::TEXT)],
             options,
-        ),
-        SetFunction::new(
-            "pg_partition_tree",
-            &[Oid::REGCLASS],
-            &[
-                ("relid", Oid::REGCLASS),
-                ("parentrelid", Oid::REGCLASS),
-                ("isleaf", Oid::BOOL),
-                ("level", Oid::INT4),
-            ],
-            |_, _| Ok(rows(std::iter::empty())),
         ),
         SetFunction::new(
             "string_to_table",

@@ -45,11 +45,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         ftrelid: oid, ftserver: oid, ftoptions: text_array,
     },
     relation! {
-        PG_CATALOG.pg_inherits = 2611;
-        empty;
-        inhrelid: oid, inhparent: oid, inhseqno: int4, inhdetachpending: bool,
-    },
-    relation! {
         PG_CATALOG.pg_largeobject = 2613, is_restricted = true;
         empty;
         loid: oid, pageno: int4, data: bytea,
@@ -63,12 +58,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         PG_CATALOG.pg_parameter_acl = 6243;
         empty;
         oid: oid, parname: text, paracl: aclitem_array,
-    },
-    relation! {
-        PG_CATALOG.pg_partitioned_table = 3350;
-        empty;
-        partrelid: oid, partstrat: char, partnatts: int2, partdefid: oid, partattrs: int2vector,
-        partclass: oidvector, partcollation: oidvector, partexprs: text,
     },
     relation! {
         PG_CATALOG.pg_prepared_xacts = 12090;
@@ -132,13 +121,6 @@ pub(super) static RELATIONS: &[Relation] = &[
 ];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_get_partkeydef", &[Oid::OID], Oid::TEXT, no_such_object),
-    Descriptor::catalog(
-        "pg_get_partition_constraintdef",
-        &[Oid::OID],
-        Oid::TEXT,
-        no_such_object,
-    ),
     Descriptor::catalog("pg_get_statisticsobjdef", &[Oid::OID], Oid::TEXT, no_such_object),
     Descriptor::catalog(
         "pg_get_statisticsobjdef_columns",

@@ -13,12 +13,12 @@ use crate::declare::{NO_OID, NULL, relation};
 use crate::indexes::key_expressions;
 use crate::keys;
 use crate::types::Layout;
-use crate::{dependencies, expressions};
+use crate::{dependencies, expressions, partitions};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_attribute = 1249, keys = &[keys::oid("attrelid")];
-        |env, scope| for Attribute { relation, number, column, layout } in all(env, scope);
+        |env, scope| for Attribute { relation, number, column, layout, is_inherited } in all(env, scope);
         attrelid: oid = relation,
         attname: name = &column.name,
         atttypid: oid = column.declared().oid,
@@ -39,8 +39,8 @@ pub(super) static RELATIONS: &[Relation] = &[
             column.identity.map_or("", |kind| if kind == Identity::Always { "a" } else { "d" }),
         attgenerated: char = if column.generated.is_some() { "s" } else { "" },
         attisdropped: bool = column.ty.oid == NO_OID,
-        attislocal: bool = true,
-        attinhcount: int4 = 0,
+        attislocal: bool = !is_inherited,
+        attinhcount: int4 = i32::from(is_inherited),
         attcollation: oid = collation_of(&column),
         attacl: aclitem_array = super::acl::of_column(env, relation, &column),
         attoptions: text_array = option_list(&column.options),
@@ -75,6 +75,7 @@ struct Attribute {
     number: i32,
     column: Column,
     layout: Layout,
+    is_inherited: bool,
 }
 
 fn all(env: &Env, scope: &Scope) -> Vec<Attribute> {
@@ -90,11 +91,13 @@ fn all(env: &Env, scope: &Scope) -> Vec<Attribute> {
                 },
             )
         });
+        let is_partition = class.table().is_some_and(|table| table.parent().is_some());
         for (number, column) in system.chain((1..).zip(columns_of(env, &class))) {
             all.push(Attribute {
                 relation: class.oid,
                 number,
                 layout: Layout::of(&env.catalog, column.ty.oid),
+                is_inherited: is_partition && number > 0 && column.ty.oid != NO_OID,
                 column,
             });
         }
@@ -178,6 +181,9 @@ fn expression(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     if let Some(text) = super::domains::shown_tree(env, tree, is_true_at(args, 2)) {
         return Ok(Datum::text(text));
     }
+    if let Some(bound) = partitions::shown_tree(env, tree) {
+        return bound;
+    }
     if object.is_none() && oid_at(args, 1) != NO_OID {
         return Ok(Datum::Null);
     }
@@ -196,7 +202,10 @@ fn expression(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
             is_true_at(args, 2),
         )));
     }
-    for index in table.into_iter().flat_map(|table| &table.indexes) {
+    let key = table
+        .and_then(|table| table.partition_key.as_deref())
+        .map(partitions::as_index);
+    for index in table.into_iter().flat_map(|table| &table.indexes).chain(&key) {
         if key_expressions(index, str::to_owned).as_deref() == Some(tree) {
             return Ok(text_or_null(key_expressions(index, |text| show(text, None))));
         }

@@ -16,7 +16,7 @@ use crate::arguments::{int_at, is_true_at, oid_at, text_or_null};
 use crate::declare::{NO_OID, NO_XID, NULL, relation};
 use crate::keys;
 use crate::roles::shown_owner;
-use crate::{acl, built_in_acl, builtins, dependencies, names, views};
+use crate::{acl, built_in_acl, builtins, dependencies, names, partitions, views};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -52,13 +52,13 @@ pub(super) static RELATIONS: &[Relation] = &[
         relchecks: int2 = class.table().map_or(0, |table| table.checks.len()),
         relhasrules: bool = class.view().is_some() || class.kind() == "m",
         relhastriggers: bool = class.has_triggers(env),
-        relhassubclass: bool = false,
+        relhassubclass: bool = class.has_partitions(&env.catalog),
         relrowsecurity: bool = class.table().is_some_and(|table| table.row_security.is_enabled),
         relforcerowsecurity: bool = class.table().is_some_and(|table| table.row_security.is_forced),
         relispopulated: bool = class.table().is_none_or(Table::is_populated),
         relreplident: char =
             class.table().map_or('n', |table| table.replica_identity.unwrap_or('d')).to_string(),
-        relispartition: bool = false,
+        relispartition: bool = class.parent().is_some(),
         relrewrite: oid = NO_OID,
         relfrozenxid: xid = NO_XID,
         relminmxid: xid = NO_XID,
@@ -66,11 +66,11 @@ pub(super) static RELATIONS: &[Relation] = &[
             .filter(|object| object.as_type().is_none())
             .map_or_else(|| built_in_acl::of_relation(env, class.oid), |object| acl::of_object(env, object)),
         reloptions: text_array = option_list(class.options()),
-        relpartbound: text = NULL,
+        relpartbound: text = class.table().and_then(partitions::node_tree),
     },
     relation! {
         PG_CATALOG.pg_tables = 12033, keys = &[keys::name("tablename")];
-        |env, scope| for class in all(env, scope).filter(|class| class.kind() == "r");
+        |env, scope| for class in all(env, scope).filter(|class| matches!(class.kind(), "r" | "p"));
         schemaname: name = env.catalog.schema_name(class.schema),
         tablename: name = class.name,
         tableowner: name = class.owner(env),
@@ -235,17 +235,7 @@ pub(super) enum Source<'a> {
 
 /// The relations in a scope, including indexes and system relations.
 pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
-    let stored = scope.objects(&env.catalog).flat_map(|object| {
-        let indexes = object.as_table().into_iter().flat_map(|table| {
-            table.shown_indexes().map(move |index| Entry {
-                oid: index.oid,
-                schema: table.schema,
-                name: &index.name,
-                source: Source::Index(table, index),
-            })
-        });
-        Entry::of(object).into_iter().chain(indexes)
-    });
+    let stored = scope.objects(&env.catalog).flat_map(|object| of_object(object));
     let system = builtins()
         .relations()
         .filter(|relation| ![SYS, MERIDIAN].contains(&relation.schema) && scope.has(Oid(relation.oid)));
@@ -255,6 +245,19 @@ pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
         name: found.name,
         source: Source::System(found),
     }))
+}
+
+/// An object, if it is a relation, and its indexes.
+pub(super) fn of_object(object: &Object) -> impl Iterator<Item = Entry<'_>> {
+    let indexes = object.as_table().into_iter().flat_map(|table| {
+        table.shown_indexes().map(move |index| Entry {
+            oid: index.oid,
+            schema: table.schema,
+            name: &index.name,
+            source: Source::Index(table, index),
+        })
+    });
+    Entry::of(object).into_iter().chain(indexes)
 }
 
 pub(super) fn find(env: &Env, oid: Oid) -> Option<Entry<'_>> {
@@ -304,16 +307,18 @@ impl<'a> Entry<'a> {
             Source::View(_) => "v",
             Source::System(relation) if relation.is_view() => "v",
             Source::Table(table) if table.materialized.is_some() => "m",
+            Source::Table(table) if table.is_partitioned() => "p",
             Source::Table(_) | Source::System(_) => "r",
+            Source::Index(table, _) if table.is_partitioned() => "I",
             Source::Index(..) => "i",
             Source::Sequence(_) => "S",
             Source::Composite(_) => "c",
         }
     }
 
-    /// Whether it is a table or a materialized view.
+    /// Whether it is a table, which may be partitioned, or a materialized view.
     pub fn is_stored(&self) -> bool {
-        matches!(self.kind(), "r" | "m")
+        matches!(self.kind(), "r" | "p" | "m")
     }
 
     pub(super) fn owner(&self, env: &'a Env) -> &'a str {
@@ -329,7 +334,7 @@ impl<'a> Entry<'a> {
     fn access_method(&self) -> Oid {
         match self.source {
             Source::Index(_, index) => method_oid(index.method()),
-            _ if self.is_stored() => HEAP,
+            _ if self.is_stored() && !self.is_partitioned() => HEAP,
             _ => NO_OID,
         }
     }
@@ -337,6 +342,7 @@ impl<'a> Entry<'a> {
     /// A number that changes when the relation is rewritten.
     fn storage(&self) -> Oid {
         match self.source {
+            _ if self.is_partitioned() => NO_OID,
             Source::Table(table) => Oid(table.storage),
             Source::Index(table, index) => dependencies::part_oid(Oid(table.storage), index.id),
             Source::Sequence(sequence) => Oid(sequence.generation).max(self.oid),

@@ -12,6 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::arguments::{is_true_at, oid_at, text_or_null};
 use crate::declare::{NO_OID, NULL, relation};
+use crate::dependencies::{Target, inherited_from};
 use crate::domains::{node_tree, shown_check};
 use crate::keys;
 use crate::{expressions, names};
@@ -36,15 +37,15 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     conrelid: oid = constraint.table.oid,
     contypid: oid = constraint.domain().map_or(NO_OID, |(domain, _)| domain.oid),
     conindid: oid = constraint.index(env).map_or(NO_OID, |index| index.oid),
-    conparentid: oid = NO_OID,
+    conparentid: oid = constraint.parent(env).filter(|_| constraint.check().is_none()).unwrap_or(NO_OID),
     confrelid: oid = constraint.foreign_key().map_or(NO_OID, |key| key.to),
     confupdtype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_update).0),
     confdeltype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_delete).0),
     confmatchtype: char =
         constraint.foreign_key().map_or(" ", |key| if key.is_match_full { "f" } else { "s" }),
-    conislocal: bool = true,
-    coninhcount: int4 = 0,
-    connoinherit: bool = constraint.domain().is_none() && constraint.check().is_none_or(|check| check.is_no_inherit),
+    conislocal: bool = constraint.parent(env).is_none(),
+    coninhcount: int4 = i32::from(constraint.parent(env).is_some()),
+    connoinherit: bool = constraint.is_no_inherit(env),
     conkey: int2_array = non_empty(constraint.columns(env)),
     confkey: int2_array = constraint.foreign_key().map(|key| key.to_columns.clone()),
     conpfeqop: oid_array = NULL,
@@ -142,6 +143,24 @@ impl<'a> Constraint<'a> {
 
     pub(super) fn is_exclusion(&self) -> bool {
         matches!(self.source, Source::Key { index, .. } if index.is_exclusion())
+    }
+
+    /// The constraint of a partitioned table for which it stands in a partition.
+    fn parent(&self, env: &Env) -> Option<Oid> {
+        self.table.parent()?;
+        match inherited_from(&env.catalog, Target::Constraint(self.table.oid, self.oid))? {
+            Target::Constraint(_, oid) => Some(oid),
+            _ => None,
+        }
+    }
+
+    fn is_no_inherit(&self, env: &Env) -> bool {
+        match self.source {
+            Source::Check(check) => check.is_no_inherit,
+            Source::Domain(..) => false,
+            Source::ForeignKey(_) if self.table.is_partitioned() => false,
+            Source::Key { .. } | Source::ForeignKey(_) | Source::Trigger => self.parent(env).is_none(),
+        }
     }
 
     /// The operators of an exclusion constraint.

@@ -73,19 +73,16 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
     scope
         .objects(&env.catalog)
         .flat_map(|object| of_object(env, object))
-        .filter(|found| found.kind != Kind::Inherited || !matches!(found.dependent, Target::Column(..)))
-        .map(|found| {
-            let kind = match found.kind {
-                Kind::Inherited => "P",
-                Kind::Normal => "n",
-                Kind::Automatic => "a",
-                Kind::Internal => "i",
+        .flat_map(move |found| {
+            let rows = match found.kind {
+                Kind::Inherited => partitions::listed(&env.catalog, found),
+                Kind::Normal => vec![(found.referenced, "n")],
+                Kind::Automatic => vec![(found.referenced, "a")],
+                Kind::Internal => vec![(found.referenced, "i")],
             };
-            (
-                found.dependent.address(&env.catalog),
-                found.referenced.address(&env.catalog),
-                kind,
-            )
+            let dependent = found.dependent.address(&env.catalog);
+            (rows.into_iter())
+                .map(move |(referenced, kind)| (dependent, referenced.address(&env.catalog), kind))
         })
         .chain(
             scope

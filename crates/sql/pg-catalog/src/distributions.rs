@@ -23,7 +23,7 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     schemaname: name = env.catalog.schema_name(found.table.schema),
     tablename: name = found.relation,
     attname: name = &found.name,
-    inherited: bool = false,
+    inherited: bool = found.table.is_partitioned(),
     null_frac: float4 = found.statistics.null_fraction as f32,
     avg_width: int4 = found.statistics.width as i32,
     n_distinct: float4 = found.distinct() as f32,
@@ -137,7 +137,8 @@ pub(super) fn tuples(env: &Env, class: &Entry<'_>) -> f32 {
 /// `relpages`. The entries of indexes are not measured.
 pub(super) fn pages(env: &Env, class: &Entry<'_>) -> i32 {
     let sampled = sampled(env, class).filter(|_| class.table().is_some());
-    sampled.map_or(0, |(sample, rows)| {
-        (rows * sample.row_bytes / PAGE_BYTES).ceil() as i32
+    sampled.map_or(0, |(sample, rows)| match class.is_partitioned() {
+        true => -1,
+        false => (rows * sample.row_bytes / PAGE_BYTES).ceil() as i32,
     })
 }

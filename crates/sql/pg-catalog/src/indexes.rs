@@ -37,8 +37,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         indisreplident: bool = index.is_replica_identity,
         indkey: int2vector = [index.column_ids(), index.included.clone()].concat(),
         indcollation: oidvector = each_key(index, |key| collation_of(&key_column(env, table, key))),
-        indclass: oidvector =
-            each_key(index, |key| operator_class(env, table, index, key).map_or(NO_OID, |class| class.oid)),
+        indclass: oidvector = class_oids(env, table, index),
         indoption: int2vector =
             each_key(index, |key| i16::from(key.is_descending) + 2 * i16::from(nulls_first(key))),
         indexprs: text = key_expressions(index, str::to_owned),
@@ -76,6 +75,11 @@ pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a Table, 
     scope
         .tables(&env.catalog)
         .flat_map(|table| table.shown_indexes().map(move |index| (table, index)))
+}
+
+/// Those that have entries, which the indexes of a partitioned table do not.
+pub fn stored<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a Table, &'a Index)> {
+    all(env, scope).filter(|(table, _)| !table.is_partitioned())
 }
 
 fn each_key<T>(index: &Index, value: impl Fn(&IndexColumn) -> T) -> Vec<T> {
@@ -142,6 +146,12 @@ pub(super) fn operator_classes(
     each_key(index, |key| operator_class(env, table, index, key))
 }
 
+pub(super) fn class_oids(env: &Env, table: &Table, index: &Index) -> Vec<Oid> {
+    each_key(index, |key| {
+        operator_class(env, table, index, key).map_or(NO_OID, |class| class.oid)
+    })
+}
+
 fn operator_class(
     env: &Env,
     table: &Table,
@@ -195,6 +205,24 @@ fn key_text(env: &Env, table: &Table, key: &IndexColumn, is_pretty: bool) -> Str
     if is_call(&text) { text } else { format!("({text})") }
 }
 
+/// A key with its collation and its operator class.
+pub(super) fn key_clause(
+    env: &Env,
+    table: &Table,
+    index: &Index,
+    key: &IndexColumn,
+    is_pretty: bool,
+) -> String {
+    let mut text = key_text(env, table, key, is_pretty);
+    text.extend(
+        key.collation
+            .as_ref()
+            .map(|name| format!(" COLLATE {}", quoted(env, name))),
+    );
+    text.extend(class_clause(env, table, index, key));
+    text
+}
+
 /// Whether an expression is the call of a function, which needs no parentheses in an index.
 fn is_call(text: &str) -> bool {
     let Some((name, arguments)) = text.split_once('(') else {
@@ -229,9 +257,10 @@ fn create_statement(env: &Env, table: &Table, index: &Index, is_pretty: bool) ->
         .filter(|_| is_pretty)
         .unwrap_or_else(|| names::qualified(env, table.schema, &table.name));
     let unique = if index.is_declared_unique() { "UNIQUE " } else { "" };
+    let only = if table.is_partitioned() { "ONLY " } else { "" };
     let clauses = clauses(env, table, index, &[], is_pretty);
     format!(
-        "CREATE {unique}INDEX {} ON {on} {clauses}",
+        "CREATE {unique}INDEX {} ON {only}{on} {clauses}",
         quoted(env, &index.name)
     )
 }
@@ -245,13 +274,7 @@ pub(super) fn clauses(
     is_pretty: bool,
 ) -> String {
     let keys = index.columns.iter().enumerate().map(|(at, key)| {
-        let mut text = key_text(env, table, key, is_pretty);
-        text.extend(
-            key.collation
-                .as_ref()
-                .map(|name| format!(" COLLATE {}", quoted(env, name))),
-        );
-        text.extend(class_clause(env, table, index, key));
+        let mut text = key_clause(env, table, index, key, is_pretty);
         text += match (key.is_descending, nulls_first(key)) {
             (false, false) => "",
             (false, true) => " NULLS FIRST",

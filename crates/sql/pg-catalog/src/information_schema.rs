@@ -53,5 +53,5 @@ fn is_shown_for(env: &Env, oid: Oid, needed: Needed, counts: impl Fn(&Column) ->
 /// The tables and views that the user sees.
 fn shown_relations<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> impl Iterator<Item = Entry<'a>> {
     classes::all(env, scope)
-        .filter(move |class| matches!(class.kind(), "r" | "v") && is_shown(env, class.oid, needed))
+        .filter(move |class| matches!(class.kind(), "r" | "p" | "v") && is_shown(env, class.oid, needed))
 }

@@ -1,6 +1,8 @@
 //! The kinds of keys by which rows of system relations are found.
 
-use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object, PG_CATALOG};
+use std::collections::BTreeSet;
+
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object, PG_CATALOG, Table};
 use meridian_sql_ir::system::{Key, Scope, Wanted};
 use meridian_sql_types::Oid;
 
@@ -91,6 +93,18 @@ pub(super) const fn referenced_oid(column: &'static str) -> Key {
 pub(super) const fn referenced_name(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         with_referrers(catalog, named(catalog, wanted).into_iter())
+    })
+}
+
+/// The OID of the table of which it is a partition, or of an index of that.
+pub(super) const fn parent_oid(column: &'static str) -> Key {
+    cheap(column, |catalog, wanted| {
+        let parents = wanted.oids().flat_map(|oid| owners(catalog, oid));
+        let parents = parents.filter(|oid| catalog.table(*oid).is_some_and(Table::is_partitioned));
+        let partitions = BTreeSet::from_iter(parents)
+            .into_iter()
+            .flat_map(|oid| catalog.partitions(oid));
+        partitions.map(|table| table.oid).collect()
     })
 }
 

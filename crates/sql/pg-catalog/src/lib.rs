@@ -33,6 +33,7 @@ mod jobs;
 pub mod keys;
 pub mod names;
 mod operators;
+mod partitions;
 pub mod policies;
 mod procedures;
 mod progress;
@@ -87,6 +88,7 @@ pub fn relations() -> impl Iterator<Item = &'static Relation> {
         indexes::RELATIONS,
         jobs::RELATIONS,
         operators::RELATIONS,
+        partitions::RELATIONS,
         policies::RELATIONS,
         procedures::RELATIONS,
         progress::RELATIONS,
@@ -126,6 +128,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         extensions::FUNCTIONS,
         identifiers::FUNCTIONS,
         indexes::FUNCTIONS,
+        partitions::FUNCTIONS,
         policies::FUNCTIONS,
         procedures::FUNCTIONS,
         publications::FUNCTIONS,

@@ -185,7 +185,6 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("inet_server_port", &[], Oid::INT4, null),
     Descriptor::catalog("pg_jit_available", &[], Oid::BOOL, |_, _| Ok(Datum::Bool(false))),
     Descriptor::catalog("pg_last_xact_replay_timestamp", &[], Oid::TIMESTAMPTZ, null),
-    Descriptor::catalog("pg_partition_root", &[Oid::REGCLASS], Oid::REGCLASS, null),
     Descriptor::catalog(
         "pg_get_statisticsobjdef_expressions",
         &[Oid::OID],

@@ -46,7 +46,8 @@ const fn statio_tables<const SYSTEM: bool, const USER: bool>() -> Relation {
         PG_CATALOG.pg_statio_all_tables = 12170,
             keys = const { &[keys::oid("relid"), keys::name("relname")] };
         |env, scope| for table in classes::all(env, scope)
-            .filter(|class| class.is_stored() && if class.table().is_some() { USER } else { SYSTEM });
+            .filter(|class| class.is_stored() && !class.is_partitioned())
+            .filter(|class| if class.table().is_some() { USER } else { SYSTEM });
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,
@@ -69,7 +70,7 @@ const STATIO_ALL_INDEXES: Relation = relation! {
             keys::name("indexrelname"),
             keys::name("relname"),
         ];
-    |env, scope| for (table, index) in indexes::all(env, scope);
+    |env, scope| for (table, index) in indexes::stored(env, scope);
     relid: oid = table.oid,
     indexrelid: oid = index.oid,
     schemaname: name = env.catalog.schema_name(table.schema),

@@ -181,10 +181,12 @@ impl Table {
         constraints.find_map(|(index, is_primary)| is_primary.then_some(index))
     }
 
-    /// The indexes that enforce a constraint for all rows, and whether it is the PRIMARY KEY.
+    /// The indexes that enforce a constraint for all rows, and whether it is the PRIMARY KEY. A
+    /// partitioned table has its constraint also while some partitions lack the index.
     pub fn index_constraints(&self) -> impl Iterator<Item = (&Index, bool)> {
         let all = self.indexes.iter().enumerate();
-        let constraints = all.filter(|(_, index)| index.is_constraint && !index.is_building);
+        let constraints =
+            all.filter(|(_, index)| index.is_constraint && (!index.is_building || self.is_partitioned()));
         constraints.map(|(position, index)| (index, position == 0 || index.is_primary))
     }
 

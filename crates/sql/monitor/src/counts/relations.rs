@@ -77,7 +77,7 @@ macro_rules! index_view {
                     keys::name("relname"),
                 ];
             async |run, env, scope| let all = RelationFigures::gather(run, env, scope, Detail::Counts).await?;
-            for (table, index) in indexes::all(env, scope);
+            for (table, index) in indexes::stored(env, scope);
             relid: oid = table.oid,
             indexrelid: oid = index.oid,
             schemaname: name = env.catalog.schema_name(table.schema),

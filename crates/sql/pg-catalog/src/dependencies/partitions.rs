@@ -48,6 +48,19 @@ pub fn inherited_from(catalog: &Catalog, part: Target) -> Option<Target> {
     })
 }
 
+/// What `pg_depend` shows of an inherited part: the parent's part and the partition, with their
+/// letters. Columns and CHECK constraints have no such rows.
+pub(super) fn listed(catalog: &Catalog, found: Dependency) -> Vec<(Target, &'static str)> {
+    let table = found.dependent.object(catalog).and_then(|oid| catalog.table(oid));
+    match (found.dependent, table) {
+        (Target::Column(..), _) | (_, None) => Vec::new(),
+        (Target::Constraint(_, oid), Some(table)) if table.checks.iter().any(|it| it.oid == oid) => {
+            Vec::new()
+        }
+        (_, Some(table)) => vec![(found.referenced, "P"), (Target::Object(table.oid), "S")],
+    }
+}
+
 /// The foreign keys that need a partition because they refer to one of its ancestors.
 pub(super) fn of_references(catalog: &Catalog, partition: &Table) -> Vec<Dependency> {
     let keys = catalog.references_to(partition.oid);

@@ -81,7 +81,16 @@ async fn open_writers_follow_the_publications_of_ancestors() {
         rows(&b, change).await;
         publisher.run(&a, &format!("COMMIT => {expected}")).await;
     }
-    // These writers are replayed.
+    // These writers are replayed. The first has made ancestors that the other catalog lacks.
+    let below = "CREATE TABLE new PARTITION OF root FOR VALUES FROM (90) TO (99) PARTITION BY LIST (id);
+        CREATE TABLE newest PARTITION OF new DEFAULT";
+    rows(
+        &a,
+        &format!("BEGIN; {below}; INSERT INTO newest VALUES (91, 'z')"),
+    )
+    .await;
+    rows(&b, "ALTER PUBLICATION p SET TABLE root").await;
+    publisher.run(&a, "COMMIT => I root 91|z").await;
     rows(
         &b,
         "CREATE SCHEMA s; CREATE TABLE three (LIKE root INCLUDING ALL)",

@@ -43,13 +43,14 @@ pub(super) struct OutdatedEvents {
     /// A key among its events. It is gone if a rollback has undone these net changes.
     mark: Option<Bytes>,
     /// It has used one of the [`Catalog::unsendable_commands`], or has
-    /// [hidden rows](TransactionState::has_hidden_rows), so it must not commit.
+    /// [hidden rows](TransactionState::has_hidden_rows) or a [changed tree](has_changed_tree), so
+    /// it must not commit.
     is_unsendable: bool,
 }
 
 impl OutdatedEvents {
     pub(super) fn is_empty(&self) -> bool {
-        self.labels.is_empty()
+        self.labels.is_empty() && !self.is_unsendable
     }
 }
 

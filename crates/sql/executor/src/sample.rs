@@ -10,12 +10,15 @@
 //! That is unbiased however the keys are distributed, and reads a number of blocks that grows with
 //! the logarithm of the table's size. Rows stay as they are stored.
 //!
+//! The partitions of a table are ranges with which this begins.
+//!
 //! Caveat: the error is large if one of very many prefixes of keys holds most rows.
 
 use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{KeyValue, Scan, Transaction, last_key, pause};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Held;
@@ -28,6 +31,8 @@ const BLOCK_BYTES: usize = 64 << 10;
 const CONCURRENCY: usize = 8;
 /// How often ranges are halved at most. What is left then is not counted.
 const MAX_DEPTH: usize = 96;
+/// The first step keeps so many times more ranges, because partitions differ much in size.
+const FIRST_STEP_FACTOR: usize = 8;
 
 /// A request to the store costs about as much as so many short rows.
 pub const REQUEST_COST: u64 = 50;
@@ -84,6 +89,8 @@ pub struct Drawn {
     pub block: u32,
     /// Its value in the store.
     pub stored: Bytes,
+    /// The storage id of its table.
+    pub storage: u32,
 }
 
 /// Reservoir sampling: the rows with the lowest priorities so far.
@@ -118,6 +125,7 @@ impl Reservoir<'_> {
             block: self.blocks,
             // A slice would keep the whole message of the store in memory.
             stored: Bytes::copy_from_slice(stored),
+            storage: keys::storage(key).unwrap_or_default(),
         });
         while self.rows.len() > self.limits.rows || self.held.bytes() > self.limits.bytes {
             let Some(last) = self.rows.pop() else { break };
@@ -127,19 +135,23 @@ impl Reservoir<'_> {
         Ok(())
     }
 
-    /// Offers the first rows of a range, and returns the rest of it.
-    async fn scan(&mut self, txn: &dyn Transaction, (start, end): Range) -> SqlResult<Option<Range>> {
-        let scan = Scan {
-            start,
-            end: end.clone(),
-            limit: self.limits.scanned_rows,
-            ..Scan::default()
+    /// Offers the first rows of ascending ranges, and returns the rest of them.
+    async fn scan(&mut self, txn: &dyn Transaction, mut ranges: Vec<Range>) -> SqlResult<Vec<Range>> {
+        let opening = match ranges.as_slice() {
+            [] => return Ok(ranges),
+            [(start, end)] => txn.scan(Scan {
+                start: start.clone(),
+                end: end.clone(),
+                limit: self.limits.scanned_rows,
+                ..Scan::default()
+            }),
+            _ => txn.scan_ranges(ranges.clone()),
         };
-        let (mut pages, mut rows, mut bytes) = (txn.scan(scan).await?, 0, 0);
+        let (mut pages, mut rows, mut bytes) = (opening.await?, 0, 0);
         loop {
             let page = pages.next().await?;
             let Some((last, _)) = page.last() else {
-                return Ok(None);
+                return Ok(Vec::new());
             };
             for row in &page {
                 self.blocks += 1;
@@ -147,7 +159,11 @@ impl Reservoir<'_> {
                 (rows, bytes) = (rows + 1, bytes + row.1.len());
             }
             if rows >= self.limits.scanned_rows || bytes >= self.limits.scanned_bytes {
-                return Ok(Some((after(last), end)));
+                ranges.retain(|(_, end)| end > last);
+                if let Some((start, _)) = ranges.first_mut() {
+                    *start = after(last);
+                }
+                return Ok(ranges);
             }
             pause().await;
         }
@@ -185,6 +201,16 @@ pub async fn draw(
     limits: Limits,
     held: &mut Held,
 ) -> SqlResult<Sample> {
+    draw_from_all(txn, vec![range], limits, held).await
+}
+
+/// The same for the rows of several ascending ranges together.
+pub async fn draw_from_all(
+    txn: &dyn Transaction,
+    ranges: Vec<(Bytes, Bytes)>,
+    limits: Limits,
+    held: &mut Held,
+) -> SqlResult<Sample> {
     let mut reservoir = Reservoir {
         limits,
         random: Random::new(0, |_| {}),
@@ -196,13 +222,14 @@ pub async fn draw(
         cost: REQUEST_COST,
         held,
     };
-    let mut ranges = Vec::from_iter(reservoir.scan(txn, range).await?);
-    let mut weight = 1.0;
+    let mut ranges = reservoir.scan(txn, ranges).await?;
+    let (mut weight, mut kept) = (1.0, FIRST_STEP_FACTOR * limits.ranges);
     for _ in 0..MAX_DEPTH {
-        if ranges.len() > limits.ranges {
-            weight *= ranges.len() as f64 / limits.ranges as f64;
-            thin(&mut ranges, limits.ranges, &reservoir.random);
+        if ranges.len() > kept {
+            weight *= ranges.len() as f64 / kept as f64;
+            thin(&mut ranges, kept, &reservoir.random);
         }
+        kept = limits.ranges;
         ranges = reservoir.descend(txn, &ranges, weight).await?;
     }
     // No row may be more likely to be in the sample than those that were least likely to be read.

@@ -1,6 +1,7 @@
 //! Statistics in a cluster with two SQL nodes, whose background tasks and time the tests drive.
 
 mod analyze;
+mod partitions;
 mod refresh;
 
 use std::collections::BTreeMap;

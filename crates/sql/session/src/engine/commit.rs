@@ -233,7 +233,9 @@ impl EngineSession {
                 supervisor.run_within(Duration::ZERO);
             }
             open.release_locks().await;
-            let has_samples = open.statistics.count_committed(&open.scope);
+            let has_samples = open
+                .statistics
+                .count_committed(&open.scope, &open.before, &open.catalog);
             if has_samples {
                 Box::pin(open.statistics.publish(&open.scope, &open.catalog)).await;
             }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use meridian_sql_binder::Found;
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::Object;
+use meridian_sql_ir::catalog::{Object, Table};
 use meridian_sql_ir::privileges::{Protected, owns, refusal, require_owner};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -20,6 +20,7 @@ use super::client::EngineSession;
 use super::frame::Frame;
 use super::lock_table::{busy_tables, lock_target, wait_until_free};
 use super::utility::Issuer;
+use crate::syntax::quoted;
 
 const MAX_WORKERS: i64 = 1024;
 
@@ -80,6 +81,13 @@ impl EngineSession {
         }
         match index {
             Some(_) if self.modes.begin.read_only => return Err(SqlError::read_only(TAG)),
+            Some(index) if table.is_partitioned() => {
+                let statements = cluster_partitions(&frame, &table, &index.value)?;
+                self.refuse_block(TAG)?;
+                for statement in statements {
+                    self.run_text(&statement).await?;
+                }
+            }
             Some(index) => {
                 self.run_text(&format!("ALTER TABLE {name} CLUSTER ON {index}"))
                     .await?
@@ -95,6 +103,31 @@ impl EngineSession {
         }
         Ok(TAG)
     }
+}
+
+/// The statements that mark the counterparts of an index in the user's partitions.
+fn cluster_partitions(frame: &Frame, table: &Table, name: &str) -> SqlResult<Vec<String>> {
+    let catalog = &frame.env.catalog;
+    let Some(index) = table.shown_indexes().find(|index| index.name == name) else {
+        let what = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
+        return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+    };
+    if index.is_building {
+        return Err(SqlError::no_feature(format!(
+            "cannot cluster on invalid index \"{name}\""
+        )));
+    }
+    let statement = |leaf: &Table| {
+        catalog
+            .object(leaf.oid)
+            .filter(|object| require_owner(&frame.env.context, object).is_ok())?;
+        let own = leaf
+            .indexes
+            .get(catalog.inherited_index(leaf, table.oid, index.oid)?)?;
+        let [schema, leaf, own] = [catalog.schema_name(leaf.schema), &leaf.name, &own.name].map(quoted);
+        Some(format!("ALTER TABLE {schema}.{leaf} CLUSTER ON {own}"))
+    };
+    Ok(catalog.leaves(table).into_iter().filter_map(statement).collect())
 }
 
 pub(super) fn checkpoint(context: &Context) -> SqlResult<&'static str> {
@@ -116,12 +149,16 @@ async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError
     let enabled = enabled_options(tag, options)?;
     let (catalog, mut targets, mut warnings) = (&frame.env.catalog, Vec::new(), Vec::new());
     for (name, columns) in tables {
-        match target(frame, name, columns)? {
-            Target::Table(oid, columns) => targets.push((oid, columns)),
-            Target::System => {}
-            Target::Skipped(reason) => {
-                let what = format!("{tag} skips \"{}\": {reason}", name.name);
-                warnings.push(SqlError::new(state::WARNING, what));
+        let named = target(frame, name, columns)?;
+        let partitions = partition_targets(frame, &named);
+        for (name, target) in [(name.name.as_str(), named)].into_iter().chain(partitions) {
+            match target {
+                Target::Table(oid, columns) => targets.push((oid, columns)),
+                Target::System => {}
+                Target::Skipped(reason) => {
+                    let what = format!("{tag} skips \"{name}\": {reason}");
+                    warnings.push(SqlError::new(state::WARNING, what));
+                }
             }
         }
     }
@@ -155,7 +192,7 @@ async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError
                 wait_until_free(frame, oid, mode).await?;
             }
             let statistics = &frame.statistics;
-            if *is_vacuum && !enabled.contains("full") {
+            if *is_vacuum && !enabled.contains("full") && !table.is_partitioned() {
                 statistics.count_run(table, |totals| &mut totals.vacuums, frame);
             }
             if !*is_vacuum || enabled.contains("analyze") {
@@ -234,6 +271,29 @@ enum Target {
     Skipped(&'static str),
 }
 
+const OTHER_OWNER: Target = Target::Skipped("it has another owner");
+
+/// The partitions that a target includes, with their names.
+fn partition_targets<'f>(frame: &'f Frame, target: &Target) -> Vec<(&'f str, Target)> {
+    let catalog = &frame.env.catalog;
+    let Target::Table(oid, columns) = target else {
+        return Vec::new();
+    };
+    let Some(root) = catalog.table(*oid) else {
+        return Vec::new();
+    };
+    let targets = catalog.descendants(root).into_iter().map(|table| {
+        let target = match catalog.object(table.oid) {
+            Some(object) if may_maintain(frame, object) => {
+                Target::Table(table.oid, table.ids_like(root, columns))
+            }
+            _ => OTHER_OWNER,
+        };
+        (table.name.as_str(), target)
+    });
+    targets.collect()
+}
+
 /// Whether the user owns an object, or its database.
 fn may_maintain(frame: &Frame, object: &Object) -> bool {
     let (roles, user) = (&frame.env.context.roles, &frame.env.context.user);
@@ -249,9 +309,7 @@ fn target(frame: &Frame, name: &ast::QualifiedName, columns: &[ast::Ident]) -> S
     };
     let known: Vec<&str> = match &found {
         Found::System(relation) => relation.columns.iter().map(|(name, _)| *name).collect(),
-        Found::Object(object) if !may_maintain(frame, object) => {
-            return Ok(Target::Skipped("it has another owner"));
-        }
+        Found::Object(object) if !may_maintain(frame, object) => return Ok(OTHER_OWNER),
         Found::Object(object) => match &**object {
             Object::Table(table) => table.visible().map(|column| column.name.as_str()).collect(),
             _ => return Ok(NO_TABLE),

@@ -12,6 +12,7 @@
 //! | `record`, `stored` | the stored format; reads and writes it |
 //! | `cache` | what a process knows, with the rows that it has changed since |
 //! | `transaction` | what a transaction knows beyond that; ANALYZE |
+//! | `partitions` | passes the changes of partitions on to the tables above them |
 //! | `planning` | which statistics a statement needs, and when its plan is outdated |
 //! | `refresh` | the background task |
 //! | `shown` | loads them for `pg_class` and `pg_stats` |
@@ -30,6 +31,7 @@ mod cache;
 mod distribution;
 pub mod live;
 mod monitored;
+mod partitions;
 mod planning;
 mod policy;
 pub mod record;

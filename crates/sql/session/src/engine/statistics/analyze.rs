@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::sample::{Limits, Sample, draw};
+use meridian_sql_executor::sample::{Drawn, Limits, Sample, draw_from_all};
 use meridian_sql_executor::{Acting, LargeReader, loaded_bytes};
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
+use meridian_sql_ir::catalog::{Catalog, Column, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
 use meridian_sql_ir::store::{Transaction, pace, pause};
@@ -17,6 +17,7 @@ use meridian_sql_types::{Context, Datum, SqlResult};
 
 use super::distribution::Values;
 use super::{policy, record};
+use crate::engine::locks::rows_of;
 
 /// The rows of a sample for each bucket of a histogram, after Chaudhuri, Motwani and Narasayya.
 const ROWS_PER_BUCKET: usize = 300;
@@ -136,7 +137,69 @@ impl<'a> Indexed<'a> {
     }
 }
 
-/// The statistics of the rows that a transaction sees.
+/// Collects the values of a table's columns and indexes from the rows of a sample.
+struct Collector<'a> {
+    table: &'a Table,
+    env: &'a Acting,
+    memory: &'a Memory,
+    held: Held,
+    columns: Vec<Values>,
+    indexes: Vec<Indexed<'a>>,
+    /// How many bytes of large values it may still read.
+    room: usize,
+}
+
+impl Collector<'_> {
+    /// Adds rows that are stored in `leaf`: the table itself, or one of its partitions.
+    async fn add(&mut self, txn: &dyn Transaction, leaf: &Table, rows: &[Drawn]) -> SqlResult<()> {
+        let place = |column: &Column| leaf.position_like(self.table, column.id);
+        let places: Vec<Option<usize>> = self.table.columns.iter().map(place).collect();
+        let used = self.indexes.iter().flat_map(Indexed::columns);
+        let used: Vec<usize> = used.filter_map(|at| *places.get(at)?).collect();
+        let is_used = |position: usize| used.contains(&position);
+        let decoder = RowDecoder::of_index(leaf, 0, None, &self.env.catalog);
+        let (mut reader, mut loads) = (LargeReader::new(txn, leaf), Vec::with_capacity(rows.len()));
+        for drawn in rows {
+            let bytes = loaded_bytes(leaf, &drawn.stored, &is_used) - drawn.stored.len();
+            let is_loaded = bytes > 0 && bytes < self.room.min(MAX_LOADED_BYTES);
+            if is_loaded {
+                self.room -= bytes;
+                reader.announce_row(&drawn.stored, &is_used);
+            }
+            loads.push((is_loaded, bytes == 0 || is_loaded));
+        }
+        let (mut own, mut row) = (Row::new(), Row::new());
+        for (drawn, (is_loaded, is_known)) in rows.iter().zip(loads) {
+            pace(1).await;
+            let (large, small) = large::split(&drawn.stored)?;
+            if is_loaded {
+                let plain = reader
+                    .load(drawn.stored.clone(), &is_used, &mut self.memory.hold())
+                    .await?;
+                decoder.decode(&[], &plain, &mut own)?;
+            } else {
+                decoder.decode(&[], small, &mut own)?;
+            }
+            let value = |place: &Option<usize>| place.map(|at| std::mem::take(&mut own[at]));
+            row.extend(places.iter().map(value).map(Option::unwrap_or_default));
+            if is_known {
+                for index in &mut self.indexes {
+                    index.add(&row, drawn.block, self.env, &mut self.held)?;
+                }
+            }
+            for ((values, value), place) in self.columns.iter_mut().zip(row.drain(..)).zip(&places) {
+                let id = place.map(|at| leaf.columns[at].id);
+                match large.iter().find(|large| Some(large.column) == id) {
+                    Some(large) => values.add_large(large.length),
+                    None => self.held.add(values.add(value, drawn.block))?,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The statistics of the rows that a transaction sees, in all partitions together.
 pub(super) async fn analyze(
     txn: &dyn Transaction,
     table: &Table,
@@ -145,9 +208,12 @@ pub(super) async fn analyze(
     effort: Effort,
     memory: &Memory,
 ) -> SqlResult<TableStatistics> {
-    let mut held = memory.hold();
-    let range = keys::entries(table.storage, table.primary().map_or(0, |index| index.id));
-    let sample = draw(txn, range, effort.limits(table, memory), &mut held).await?;
+    let (mut held, limits) = (memory.hold(), effort.limits(table, memory));
+    let mut leaves = catalog.leaves(table);
+    leaves.sort_by_key(|leaf| leaf.storage);
+    let ranges = leaves.iter().copied().map(rows_of).collect();
+    let mut sample = draw_from_all(txn, ranges, limits, &mut held).await?;
+    sample.rows.sort_by_key(|row| row.storage);
     // The expressions of indexes depend on no setting.
     let env = Env::new(
         Arc::new(Context {
@@ -158,44 +224,22 @@ pub(super) async fn analyze(
     );
     let env = Acting::restricted_owner(table, &env);
     let indexes = table.indexes.iter().map(|index| Indexed::new(table, index, &env));
-    let mut indexes = indexes.collect::<SqlResult<Vec<_>>>()?;
-    let mut columns: Vec<Values> = table.columns.iter().map(|_| Values::default()).collect();
-    let (decoder, mut row) = (RowDecoder::of_index(table, 0, None, catalog), Row::new());
-    let used: Vec<usize> = indexes.iter().flat_map(Indexed::columns).collect();
-    let is_used = |position: usize| used.contains(&position);
-    let (mut reader, mut room) = (LargeReader::new(txn, table), effort.limits(table, memory).bytes);
-    let mut loads = Vec::with_capacity(sample.rows.len());
-    for drawn in &sample.rows {
-        let bytes = loaded_bytes(table, &drawn.stored, &is_used) - drawn.stored.len();
-        let is_loaded = bytes > 0 && bytes < room.min(MAX_LOADED_BYTES);
-        if is_loaded {
-            room -= bytes;
-            reader.announce_row(&drawn.stored, &is_used);
+    let mut collector = Collector {
+        table,
+        env: &env,
+        memory,
+        held,
+        columns: table.columns.iter().map(|_| Values::default()).collect(),
+        indexes: indexes.collect::<SqlResult<_>>()?,
+        room: limits.bytes,
+    };
+    let mut rest = sample.rows.as_slice();
+    for leaf in leaves {
+        let (own, later) = rest.split_at(rest.partition_point(|row| row.storage <= leaf.storage));
+        if !own.is_empty() {
+            collector.add(txn, leaf, own).await?;
         }
-        loads.push((is_loaded, bytes == 0 || is_loaded));
-    }
-    for (drawn, (is_loaded, is_known)) in sample.rows.iter().zip(loads) {
-        pace(1).await;
-        let (large, small) = large::split(&drawn.stored)?;
-        if is_loaded {
-            let plain = reader
-                .load(drawn.stored.clone(), &is_used, &mut memory.hold())
-                .await?;
-            decoder.decode(&[], &plain, &mut row)?;
-        } else {
-            decoder.decode(&[], small, &mut row)?;
-        }
-        if is_known {
-            for index in &mut indexes {
-                index.add(&row, drawn.block, &env, &mut held)?;
-            }
-        }
-        for ((values, value), column) in columns.iter_mut().zip(row.drain(..)).zip(&table.columns) {
-            match large.iter().find(|large| large.column == column.id) {
-                Some(large) => values.add_large(large.length),
-                None => held.add(values.add(value, drawn.block))?,
-            }
-        }
+        rest = later;
     }
     let bytes: usize = sample.rows.iter().map(|row| row.stored.len()).sum();
     let mut statistics = TableStatistics {
@@ -203,12 +247,12 @@ pub(super) async fn analyze(
         row_bytes: bytes as f64 / sample.rows.len().max(1) as f64,
         ..TableStatistics::default()
     };
-    for (column, values) in table.columns.iter().zip(columns) {
+    for (column, values) in table.columns.iter().zip(collector.columns) {
         let found = of_column(column, values, sample.total, effort);
         statistics.columns.extend(found.map(|found| (column.id, found)));
         pause().await;
     }
-    for index in indexes {
+    for index in collector.indexes {
         statistics
             .indexes
             .insert(index.index.id, index.statistics(&sample, effort));

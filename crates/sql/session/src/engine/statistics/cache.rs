@@ -18,6 +18,8 @@ const MAX_BYTES: usize = 64 << 20;
 const IDLE_ROUNDS: u32 = 120;
 /// The optimizer is told a cardinality that is off by at most this fraction.
 const TOLERANCE: f64 = 0.05;
+/// A table with fewer rows is small.
+const SMALL_ROWS: f64 = 10_000.0;
 
 /// How many unreported commits of a table are told apart.
 const MAX_COMMITS: usize = 16;
@@ -35,6 +37,8 @@ pub(super) struct Entry {
     stored_time: Option<i64>,
     /// Whether `known` is only in this process, and waits to be replaced by a stored one.
     pub(super) is_provisional: bool,
+    /// A sample that was begun before this time is one of other partitions.
+    outdated_at: Option<i64>,
     /// All that the process has committed, and the part that the store accounts for.
     pub(super) total: Changes,
     reported: Changes,
@@ -211,6 +215,20 @@ impl Entry {
     /// The same for one that is not stored.
     pub(super) fn set_provisional(&mut self, sample: Arc<TableStatistics>, start: Changes) {
         (self.known, self.is_provisional) = (Some(Known::new(sample, start.added)), true);
+    }
+
+    /// Asks the background task for a sample that is begun from now on. The old one serves until
+    /// then, unless it shows a small table: plans for that may be very slow on a large one.
+    pub(super) fn outdate(&mut self, now: i64) {
+        if self.expected_rows() < SMALL_ROWS {
+            self.forget_sample();
+        }
+        (self.outdated_at, self.idle_rounds) = (Some(now), 0);
+    }
+
+    /// Whether a later sample than the stored one was asked for.
+    pub(super) fn rejects(&self, summary: Option<Summary>) -> bool {
+        summary.map(|summary| summary.time) < self.outdated_at
     }
 
     fn forget_sample(&mut self) {

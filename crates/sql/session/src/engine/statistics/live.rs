@@ -57,8 +57,11 @@ impl Statistics {
             let found = summaries(&*txn, tables).await?;
             for (table, summary) in tables.iter().zip(found) {
                 let commits = unreported.get(&table.storage).map(Vec::as_slice);
-                let estimate = row_estimate(summary, commits.unwrap_or_default());
-                if summary.is_none() && estimate.live <= FEW_ROWS {
+                let mut estimate = row_estimate(summary, commits.unwrap_or_default());
+                if table.is_partitioned() {
+                    // As in PostgreSQL, so that a sum over all tables has each row once.
+                    (estimate.live, estimate.modified) = (0, 0);
+                } else if summary.is_none() && estimate.live <= FEW_ROWS {
                     unsampled.push(*table);
                 }
                 estimates.insert(table.oid, estimate);

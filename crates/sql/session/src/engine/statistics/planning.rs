@@ -93,12 +93,10 @@ struct Assumed {
 
 impl Assumed {
     fn now(table: &Table, frame: &Frame) -> Option<Self> {
-        frame
-            .statistics
-            .with_known(table, &frame.run.transaction, |known, rows| Self {
-                sample: Arc::downgrade(&known.sample),
-                rows,
-            })
+        frame.statistics.with_known(table, frame, |known, rows| Self {
+            sample: Arc::downgrade(&known.sample),
+            rows,
+        })
     }
 }
 
@@ -159,8 +157,8 @@ impl<'a> StatementMetadata<'a> {
 
 impl Metadata for StatementMetadata<'_> {
     fn statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
-        let Frame { statistics, run, .. } = self.frame;
-        let find = || statistics.with_known(table, &run.transaction, |known, rows| known.scaled(rows));
+        let (frame, statistics) = (self.frame, &self.frame.statistics);
+        let find = || statistics.with_known(table, frame, |known, rows| known.scaled(rows));
         self.statistics
             .borrow_mut()
             .entry(table.oid)

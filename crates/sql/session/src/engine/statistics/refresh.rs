@@ -127,13 +127,14 @@ impl Statistics {
             if self.cache().entry(table).known.is_some() {
                 result = result.and(self.follow(&*txn, table, summary).await);
             }
-            let (total, unreported, is_provisional) = {
+            let (total, unreported, is_wanted) = {
                 let mut cache = self.cache();
                 let entry = cache.entry(table);
                 summary.iter().for_each(|summary| entry.see(summary));
-                (entry.total, entry.unreported(), entry.is_provisional)
+                let is_wanted = entry.is_provisional || entry.rejects(summary);
+                (entry.total, entry.unreported(), is_wanted)
             };
-            if is_provisional || is_due(table, summary, unreported, (self.clock)()) {
+            if is_wanted || is_due(table, summary, unreported, (self.clock)()) {
                 due.push((summary.map(|summary| summary.time), table));
             } else if let Some(last) = summary.filter(|_| is_due(table, summary, unreported, i64::MAX)) {
                 job.wake_in(PAUSE_MICROS.saturating_sub((self.clock)().saturating_sub(last.time)));

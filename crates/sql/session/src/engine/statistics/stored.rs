@@ -50,7 +50,9 @@ impl Statistics {
         table: &Table,
         summary: Option<Summary>,
     ) -> SqlResult<()> {
-        let Some(summary) = summary else { return Ok(()) };
+        let Some(summary) = summary.filter(|_| !self.cache().entry(table).rejects(summary)) else {
+            return Ok(());
+        };
         if self.cache().entry(table).has_sample_since(summary.time) {
             return Ok(());
         }

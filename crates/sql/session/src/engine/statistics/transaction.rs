@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::analyze::{Effort, analyze};
 use super::cache::Known;
+use super::partitions::{changes_of, tables_above};
 use super::stored::{Sampled, distributions, summaries};
 use super::{Statistics, policy, record};
 use crate::engine::Frame;
@@ -130,10 +131,10 @@ impl TransactionStatistics {
     pub(super) fn with_known<T>(
         &self,
         table: &Table,
-        scope: &TransactionScope,
+        frame: &Frame,
         read: impl FnOnce(&mut Known, f64) -> T,
     ) -> Option<T> {
-        let added = scope.changes.of(table).added;
+        let added = own_changes(table, frame).added;
         let (mut own, mut cache) = (self.own.lock(), self.shared.cache());
         let (known, committed) = match own.0.get_mut(&table.storage) {
             Some(own) => (&mut own.known, 0),
@@ -144,24 +145,26 @@ impl TransactionStatistics {
     }
 
     /// Whether others see a table differently, and whether a sample may then use the transaction.
-    fn privacy(&self, table: &Table, scope: &TransactionScope) -> (bool, bool) {
+    fn privacy(&self, table: &Table, frame: &Frame) -> (bool, bool) {
         let catalog = self.shared.catalog();
         let committed = catalog.table(table.oid);
-        let is_own = committed != Some(table) || scope.changes.of(table).changed > 0;
+        let is_own = committed != Some(table)
+            || own_changes(table, frame).changed > 0
+            || catalog.descendants(table) != frame.env.catalog.descendants(table);
         let is_shared = committed.is_some_and(|committed| committed.storage == table.storage);
         (is_own, is_own && !(self.is_serializable && is_shared))
     }
 
-    fn lack(&self, table: &Table, scope: &TransactionScope) -> Option<Lack> {
+    fn lack(&self, table: &Table, frame: &Frame) -> Option<Lack> {
         lack(
             table,
-            self.with_known(table, scope, |known, rows| (known.sample.clone(), rows)),
+            self.with_known(table, frame, |known, rows| (known.sample.clone(), rows)),
         )
     }
 
     /// Whether a plan can do with what is known of a table.
     pub(in crate::engine) fn suffice(&self, table: &Table, frame: &Frame) -> bool {
-        self.lack(table, &frame.run.transaction).is_none()
+        self.lack(table, frame).is_none()
     }
 
     /// Finds out enough about a table to plan a statement.
@@ -176,8 +179,8 @@ impl TransactionStatistics {
                 tracing::debug!(table = %table.oid, sqlstate = error.code, "statistics cannot be read");
             }
         }
-        let (_, reads_own) = self.privacy(table, &run.transaction);
-        let Some(lack) = self.lack(table, &run.transaction).filter(|_| reads_own) else {
+        let (_, reads_own) = self.privacy(table, frame);
+        let Some(lack) = self.lack(table, frame).filter(|_| reads_own) else {
             return Ok(());
         };
         let roles = frame.env.context.roles.clone();
@@ -190,10 +193,8 @@ impl TransactionStatistics {
             &run.memory,
         )
         .await?;
-        let added = run.transaction.changes.of(table).added;
-        let before = self.with_known(table, &run.transaction, |known, rows| {
-            Known::new(known.scaled(rows), added)
-        });
+        let added = own_changes(table, frame).added;
+        let before = self.with_known(table, frame, |known, rows| Known::new(known.scaled(rows), added));
         let known = lack.fill(before.as_ref(), quick, added);
         let mut own = self.own.lock();
         let analyzed = own.0.remove(&table.storage).and_then(|own| own.analyzed);
@@ -209,12 +210,12 @@ impl TransactionStatistics {
         frame: &Frame,
     ) -> SqlResult<()> {
         let (shared, run, env) = (&self.shared, &frame.run, &frame.env);
-        let (is_own, reads_own) = self.privacy(table, &run.transaction);
+        let (is_own, reads_own) = self.privacy(table, frame);
         let (time, start) = ((shared.clock)(), shared.cache().entry(table).total);
         let _analyzing = (!is_own && columns.is_empty()).then(|| shared.cache().entry(table).begin_analyze());
         let snapshot = shared.rows().await?;
         let (txn, seen) = match reads_own {
-            true => (&*run.txn, run.transaction.changes.of(table)),
+            true => (&*run.txn, own_changes(table, frame)),
             false => (&*snapshot as _, Changes::default()),
         };
         let target = env.context.settings.integer("default_statistics_target");
@@ -312,11 +313,23 @@ impl TransactionStatistics {
     }
 
     /// Counts the rows that the transaction has committed. Returns whether it has samples.
-    pub(in crate::engine) fn count_committed(&self, scope: &TransactionScope) -> bool {
+    pub(in crate::engine) fn count_committed(
+        &self,
+        scope: &TransactionScope,
+        before: &Arc<Catalog>,
+        after: &Arc<Catalog>,
+    ) -> bool {
         if !scope.changes.is_empty() {
             let (time, mut cache) = ((self.shared.clock)(), self.shared.cache());
-            let count = |table, storage, changes| cache.count(table, storage, changes, time);
-            scope.changes.for_each(count);
+            scope.changes.for_each(|table, storage, changes| {
+                cache.count(table, storage, changes, time);
+                for above in tables_above(after, table, storage) {
+                    cache.count(above.oid, above.storage, changes, time);
+                }
+            });
+        }
+        if !Arc::ptr_eq(before, after) {
+            self.shared.follow_partitions(before, after);
         }
         !self.own.lock().0.is_empty()
     }
@@ -326,7 +339,7 @@ impl TransactionStatistics {
         let samples = std::mem::take(&mut *self.own.lock());
         for (storage, own) in samples.0 {
             if let Some((table, (sampled, seen))) = catalog.table_stored_at(storage).zip(own.analyzed) {
-                let later = scope.changes.of(table) - seen;
+                let later = changes_of(table, scope, catalog) - seen;
                 let start = self.shared.cache().entry(table).total - later;
                 // The transaction is committed, so it cannot fail. The background task catches up.
                 if let Err(error) = self.shared.publish(table, sampled, start, true).await {
@@ -335,6 +348,10 @@ impl TransactionStatistics {
             }
         }
     }
+}
+
+fn own_changes(table: &Table, frame: &Frame) -> Changes {
+    changes_of(table, &frame.run.transaction, &frame.env.catalog)
 }
 
 fn keep_other_columns(statistics: &mut TableStatistics, named: &[u32], older: &TableStatistics) {

@@ -125,3 +125,41 @@ async fn a_limit_shows_its_rows_with_skip_locked_and_with_a_parameter() {
         "{plan:?}"
     );
 }
+
+#[tokio::test]
+async fn a_scan_shows_the_partitions_that_remain() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "SET meridian.pushdown = off; CREATE TABLE t (n int) PARTITION BY LIST (n);
+        DO $$ BEGIN FOR i IN 0..9 LOOP
+            EXECUTE format('CREATE TABLE t%s PARTITION OF t FOR VALUES IN (%1$s)', i);
+        END LOOP; END $$";
+    client.batch_execute(create).await.unwrap();
+    let all = "  Partitions: 10 of 10 (t0, t1, t2, t3, t4, t5, t6, …, t9)";
+    for (condition, expected) in [
+        ("true", &[all][..]),
+        ("n IN (7, 2)", &["  Partitions: 2 of 10 (t2, t7)"]),
+        ("n = 10", &["  Partitions: 0 of 10"]),
+    ] {
+        for options in ["COSTS OFF", "ANALYZE"] {
+            let query = format!("EXPLAIN ({options}) SELECT * FROM t WHERE {condition}");
+            assert_eq!(
+                rows(&client, &query).await[1..=expected.len()],
+                *expected,
+                "{query}"
+            );
+        }
+    }
+    let late = rows(
+        &client,
+        "EXPLAIN SELECT * FROM t WHERE n = (SELECT max(n) FROM t1)",
+    )
+    .await;
+    assert!(
+        late.concat().contains("Further Pruning: while it runs"),
+        "{late:?}"
+    );
+    let json = rows(&client, "EXPLAIN (FORMAT JSON) SELECT * FROM t WHERE n = 3").await;
+    let json: serde_json::Value = serde_json::from_str(&json.concat()).unwrap();
+    assert_eq!(json[0]["Plan"]["Partitions"], "1 of 10 (t3)");
+}

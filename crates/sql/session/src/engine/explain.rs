@@ -2,6 +2,7 @@
 
 mod options;
 mod output;
+mod partitions;
 mod pushdown;
 mod titles;
 mod tree;
@@ -170,7 +171,7 @@ fn rows(mut explained: Explained, nested: &Nested, options: Options) -> Vec<Row>
     explained.root = Some(tree::describe(
         &nested.planned.plan,
         env,
-        run.measures.as_ref(),
+        Some(run),
         options.is_verbose,
     ));
     match options.is_json {

@@ -2,6 +2,7 @@
 
 use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, SetOperation, SystemScan, TableScan};
 
+use super::partitions::is_located;
 use super::tree::Node;
 
 impl Node {
@@ -124,8 +125,11 @@ fn scan(scan: &TableScan) -> Node {
     indexes.sort();
     indexes.dedup();
     let index = &indexes.join(", ");
+    // The entries of a primary key are the rows, also in partitions.
+    let has_rows =
+        scan.table.is_partitioned() && scan.table.indexes.get(scan.index).is_some_and(|it| it.is_primary);
     let kind = match scan.union.is_empty() {
-        true if scan.is_index_only => "Index Only Scan",
+        true if scan.is_index_only && !has_rows => "Index Only Scan",
         true => "Index Scan",
         false if scan.union.len() == 1 && scan.is_inverted() => "Inverted Index Scan",
         false => "Index Union Scan",
@@ -136,6 +140,7 @@ fn scan(scan: &TableScan) -> Node {
         ("", "Forward")
     };
     let node = match scan.is_bounded() || scan.index > 0 {
+        true if is_located(scan) => Node::new("Tid Scan").titled(format!("Tid Scan on {table}")),
         true => Node::new(kind)
             .titled(format!("{kind}{backward} using {index} on {table}"))
             .with("Index Name", index),

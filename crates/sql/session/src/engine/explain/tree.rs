@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql_executor::{Measure, Measures, measure_key};
+use meridian_sql_executor::{ExecutionContext, Measure, Measures, measure_key};
 use meridian_sql_ir::catalog::{IndexColumn, definition_text};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::plan::{
@@ -13,7 +13,7 @@ use meridian_sql_optimizer::estimate_operator;
 use meridian_sql_pg_catalog::bound_text;
 use meridian_sql_types::stack::with_stack;
 
-use super::{pushdown, titles};
+use super::{partitions, pushdown, titles};
 use crate::syntax::quoted;
 
 /// Longer expressions are not shown. Nested subqueries can double their length with each level.
@@ -47,10 +47,12 @@ impl Node {
     }
 }
 
-pub(super) fn describe(plan: &Plan, env: &Env, measures: Option<&Measures>, is_verbose: bool) -> Node {
+/// Without `run`, it shows nothing that depends on the values of the statement.
+pub(super) fn describe(plan: &Plan, env: &Env, run: Option<&ExecutionContext>, is_verbose: bool) -> Node {
     Describer {
         env,
-        measures,
+        run,
+        measures: run.and_then(|run| run.measures.as_ref()),
         is_verbose,
         scans: BTreeMap::new(),
         outer: Vec::new(),
@@ -60,6 +62,7 @@ pub(super) fn describe(plan: &Plan, env: &Env, measures: Option<&Measures>, is_v
 
 struct Describer<'a> {
     env: &'a Env,
+    run: Option<&'a ExecutionContext>,
     measures: Option<&'a Measures>,
     is_verbose: bool,
     /// How often each relation has been read so far.
@@ -108,6 +111,9 @@ impl Describer<'_> {
         };
         node.output = self.output(plan, &row);
         self.add_details(plan, &row, &mut node);
+        if let Some(run) = self.run {
+            node.notes.extend(partitions::notes(plan, run, self.env));
+        }
         node.notes.extend(pushdown::notes(plan, self.measures));
         for subplan in plan.subplans() {
             let rows = with_stack(|| self.inside(&row, &subplan.plan));
@@ -323,7 +329,15 @@ impl Describer<'_> {
     }
 
     fn scanned(&mut self, scan: &TableScan) -> Vec<String> {
-        let names = scan.table.columns.iter().map(|column| &*column.name);
+        // A locator does what `ctid` does in the plans of PostgreSQL.
+        let names =
+            scan.table
+                .columns
+                .iter()
+                .map(|column| match column.is_hidden && scan.table.is_partitioned() {
+                    true => "ctid",
+                    false => &*column.name,
+                });
         self.columns(&scan.table.name, names)
     }
 

@@ -255,6 +255,33 @@ async fn copy_is_one_statement_for_triggers() {
     nodes.run("b: SELECT n FROM counts ORDER BY n => 0 5250").await;
 }
 
+#[tokio::test]
+async fn rows_are_copied_into_partitions() {
+    let nodes = Nodes::open().await;
+    let data: String = (0..10_500).map(|n| format!("{n}\n")).collect();
+    for script in [
+        "a: BEGIN; CREATE TABLE t (n int PRIMARY KEY) PARTITION BY RANGE (n)
+         a: CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (500)
+         a: CREATE TABLE high PARTITION OF t DEFAULT",
+        "a: BEGIN; TRUNCATE t",
+    ] {
+        nodes.run(script).await;
+        let count = copy_in(&nodes.a, "COPY t FROM STDIN", data.as_bytes(), 8_192).await;
+        assert_eq!(count.unwrap(), 10_500);
+        let check = "a: COMMIT
+            b: SELECT count(*) FROM t GROUP BY tableoid ORDER BY 1 => 500 10000";
+        nodes.run(check).await;
+    }
+    for (statement, expected) in [
+        ("COPY t FROM STDIN (FREEZE)", "error 0A000"),
+        ("COPY low FROM STDIN", "error 23514"),
+    ] {
+        let error = copy_in(&nodes.a, statement, b"20000\n", 8_192).await;
+        assert_eq!(code(&error.unwrap_err()), expected);
+    }
+    nodes.run("b: COPY t TO STDOUT => error 42809").await;
+}
+
 /// PostgreSQL reports `COPY 0` for the first two, and refuses the third.
 #[tokio::test]
 async fn a_header_hides_no_rows() {

@@ -82,6 +82,10 @@ fn table_query(
                 .table(name)
                 .map_err(|error| error.hint("Use COPY (SELECT ...) TO."))?;
             refuse_materialized(&table, "from").map_err(|error| error.hint("Use COPY (SELECT ...) TO."))?;
+            if table.is_partitioned() {
+                let what = format!("cannot copy from partitioned table \"{}\"", table.name);
+                return Err(SqlError::wrong_object(what).hint("Use COPY (SELECT ...) TO."));
+            }
             let copied = positions(&binder, &table, columns)?
                 .into_iter()
                 .filter_map(|position| table.columns.get(position));
@@ -124,6 +128,11 @@ fn column_names(table: &Table) -> Vec<String> {
 
 /// FREEZE only spares PostgreSQL later work. It is allowed where it is allowed there.
 fn check_freeze(open: &TransactionState, table: &Table) -> SqlResult<()> {
+    if table.is_partitioned() {
+        return Err(SqlError::no_feature(
+            "cannot perform COPY FREEZE on a partitioned table",
+        ));
+    }
     let before = open
         .savepoints
         .last()
@@ -368,7 +377,11 @@ impl EngineSession {
         let was_replayable = open.log.is_complete();
         open.log.forbid_replay(NoReplay::Used("COPY FROM"));
         let shown = show(&frame, "COPY FROM", table.oid, "writing");
-        let has_triggers = !table.triggers.is_empty();
+        let tree = || frame.env.catalog.descendants(&table).into_iter().chain([&*table]);
+        let has_triggers = tree().any(|table| !table.triggers.is_empty());
+        let has_deferrable_key = tree()
+            .flat_map(|table| &table.indexes)
+            .any(|index| index.is_deferrable);
         let target = CopyTable {
             name: name.clone(),
             table,
@@ -402,6 +415,7 @@ impl EngineSession {
             refusal,
             has_filter: filter.is_some(),
             has_triggers,
+            has_deferrable_key,
             _shown: shown,
             plan,
             target: Some(target),
@@ -435,7 +449,9 @@ impl EngineSession {
         copy.plan = target.plan(&copy.frame)?;
         // The data is sent only once, so a replay could not check the rows again.
         let table = &target.table;
-        let needs_checks = !table.foreign_keys.is_empty()
+        // A new partition has no revision yet that would show a change of its rows' bounds.
+        let needs_checks = table.partition_of.is_some() && open.before.table(table.oid).is_none()
+            || !table.foreign_keys.is_empty()
             || table
                 .indexes
                 .iter()

@@ -62,7 +62,7 @@ impl TransactionState {
     /// Lets the rows of a table be bulk-loaded, instead of being buffered. Returns the table in
     /// this case. It must be one that this transaction has created or emptied. In a cluster without
     /// layers, and for a subscription, a large load also takes another one without rows, and then
-    /// conflicts with all its writers.
+    /// conflicts with all its writers. A partitioned table has no storage to load into.
     pub(super) async fn begin_bulk_load(
         &mut self,
         table: &Table,
@@ -72,7 +72,7 @@ impl TransactionState {
         // Triggers may read the rows or undo their writes, and a replay would not fire them.
         let mut triggers = table.triggers.iter();
         let has_triggers = triggers.any(|trigger| !self.is_subscriber || trigger.is_enabled(true));
-        if is_written || !self.savepoints.is_empty() || has_triggers {
+        if is_written || !self.savepoints.is_empty() || has_triggers || table.is_partitioned() {
             return Ok(None);
         }
         let is_needed = is_large && (self.is_subscriber || !self.workspace.is_unlimited());

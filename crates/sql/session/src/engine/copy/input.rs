@@ -68,6 +68,8 @@ pub(in crate::engine) struct CopyIn {
     pub(super) bulk_load: Option<Arc<Table>>,
     pub(super) has_filter: bool,
     pub(super) has_triggers: bool,
+    /// Whether the table or one of its partitions has a deferrable key.
+    pub(super) has_deferrable_key: bool,
     pub(super) _shown: Option<Shown>,
     pub(super) frame: Frame,
     pub(super) plan: Arc<Plan>,

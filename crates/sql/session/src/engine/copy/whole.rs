@@ -19,8 +19,7 @@ impl CopyIn {
     /// Whether it can only run again as a whole: routines may change any row, and deferrable keys
     /// are checked after the last one.
     pub(super) fn needs_all_rows(&self) -> bool {
-        let mut indexes = self.target.iter().flat_map(|target| target.table.indexes.iter());
-        self.has_triggers || is_row_by_row(&self.plan) || indexes.any(|index| index.is_deferrable)
+        self.has_triggers || is_row_by_row(&self.plan) || self.has_deferrable_key
     }
 
     /// Writes the spooled rows, and then the last ones. Runs the checks and the AFTER triggers.

@@ -16,6 +16,10 @@ async fn what_dsql_refuses_is_refused() {
         .unwrap();
     let unsupported = [
         "TRUNCATE t",
+        "CREATE TABLE whole (id int) PARTITION BY LIST (id)",
+        "CREATE TABLE part PARTITION OF whole DEFAULT",
+        "ALTER TABLE whole DETACH PARTITION part",
+        "ALTER TABLE whole ATTACH PARTITION part DEFAULT",
         "CREATE INDEX ON t (a)",
         "CREATE TEMP TABLE s (id int)",
         "CREATE TABLE s (id int, a int[])",

@@ -150,6 +150,9 @@ fn check_ddl(ddl: &Ddl) -> SqlResult<()> {
         Ddl::CreateTable(create) if create.persistence == Temporary => Err(refused("temporary tables")),
         Ddl::CreateTableAs(create) if create.persistence == Temporary => Err(refused("temporary tables")),
         Ddl::CreateView(create) if create.persistence == Temporary => Err(refused("temporary views")),
+        Ddl::CreateTable(create) if create.partition_by.is_some() || create.partition_of.is_some() => {
+            Err(refused("partitioning"))
+        }
         Ddl::CreateTable(create) => create.elements.iter().try_for_each(|element| match element {
             ast::TableElement::Column(column) => check_type(&column.type_name),
             _ => Ok(()),
@@ -191,6 +194,9 @@ fn check_action(action: &ast::TableAction) -> SqlResult<()> {
             not_valid: false,
             ..
         }) => Err(refused("ADD CONSTRAINT without NOT VALID")),
+        ast::TableAction::AttachPartition(_)
+        | ast::TableAction::AttachIndex(_)
+        | ast::TableAction::DetachPartition(..) => Err(refused("partitioning")),
         _ => Ok(()),
     }
 }

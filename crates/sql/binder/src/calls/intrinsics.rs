@@ -126,8 +126,14 @@ impl Binder<'_> {
                 .position(|column| is_column(&column.value, id));
             if !range.key.is_empty()
                 && let Some((table, column)) = position.and_then(|at| range.source(at))
-                && self.catalog.table(table).is_some()
+                && let Some(found) = self.catalog.table(table)
             {
+                if found.is_partitioned() {
+                    let what = "pg_column_compression of a column of a partitioned table";
+                    return Err(
+                        SqlError::unsupported(what).hint("Call it in a query that names the partition.")
+                    );
+                }
                 let column = Expr::constant(Datum::Int8(i64::from(column)), Oid::INT8);
                 let mut args = vec![oid_constant(table), column];
                 args.extend_from_slice(&range.key);

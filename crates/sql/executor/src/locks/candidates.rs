@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_ir::catalog::Index;
+use meridian_sql_ir::catalog::{Catalog, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
@@ -51,6 +51,16 @@ fn clause_of(mut plan: &Plan) -> Option<(&Plan, &[RowLock])> {
     }
 }
 
+/// The primary key of a stored row.
+async fn primary_key(run: &ExecutionContext, table: &Table, stored: Bytes, env: &Env) -> SqlResult<Row> {
+    let ids = table.primary().map(Index::column_ids).unwrap_or_default();
+    let positions: Vec<usize> = ids.into_iter().filter_map(|id| table.position(id)).collect();
+    let (is_key, mut held) = (|at: usize| positions.contains(&at), run.memory.hold());
+    let stored = load_row(&*run.txn, table, stored, &is_key, &mut held).await?;
+    let row = decode(table, &stored, &env.catalog)?;
+    Ok(positions.iter().filter_map(|at| row.get(*at).cloned()).collect())
+}
+
 impl Candidates {
     fn new(input: &Plan, locks: &[RowLock], is_deferred: bool, held: Held) -> Self {
         let mut locks = locks.to_vec();
@@ -89,6 +99,19 @@ impl Candidates {
         self.locks
             .iter()
             .filter_map(move |lock| Some(row_key(&lock.table, values.split_off(..lock.key.len())?)))
+    }
+
+    /// Whether the row with this number was in a partition that is emptied or rewritten by now.
+    /// Deferral keeps only the partitioned table locked.
+    pub fn has_lost_partition(&self, number: usize, catalog: &Catalog) -> bool {
+        let mut keys = self.locks.iter().zip(self.stored_keys(number));
+        self.is_deferred
+            && self.has_partitions()
+            && keys.any(|(lock, key)| lock.table.is_partitioned() && catalog.located(&key).is_none())
+    }
+
+    fn has_partitions(&self) -> bool {
+        self.locks.iter().any(|lock| lock.table.is_partitioned())
     }
 
     /// Whether the query has locked none of the rows.
@@ -131,18 +154,16 @@ impl Candidates {
     pub async fn lock_moved(
         &self,
         run: &ExecutionContext,
-        stored: Bytes,
+        (place, stored): (Bytes, Bytes),
         env: &Arc<Env>,
     ) -> SqlResult<Option<Row>> {
         let [RowLock { table, .. }] = self.locks.as_slice() else {
             return Err(SqlError::internal("a row of several tables has moved"));
         };
-        let ids = table.primary().map(Index::column_ids).unwrap_or_default();
-        let positions: Vec<usize> = ids.into_iter().filter_map(|id| table.position(id)).collect();
-        let (is_key, mut held) = (|at: usize| positions.contains(&at), run.memory.hold());
-        let stored = load_row(&*run.txn, table, stored, &is_key, &mut held).await?;
-        let row = decode(table, &stored, &env.catalog)?;
-        let key: Row = positions.iter().filter_map(|at| row.get(*at).cloned()).collect();
+        let key = match table.is_partitioned() {
+            true => vec![Datum::Bytea(place)],
+            false => primary_key(run, table, stored, env).await?,
+        };
         let taken = self
             .lock_among(run, std::slice::from_ref(&key), (0, 1), env)
             .await?;
@@ -207,7 +228,11 @@ impl ExecutionContext {
         // a new primary key. SKIP LOCKED needs none.
         let follows_rows = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn);
         let never_waits = |locks: &[RowLock]| locks.iter().all(|lock| lock.wait == LockWait::Skip);
-        let can_recheck = |locks: &[RowLock]| follows_rows || never_waits(locks);
+        // No pointer leads to another partition, and after a schema change one may be a bulk load.
+        let can_recheck = |locks: &[RowLock]| match locks.iter().any(|lock| lock.table.is_partitioned()) {
+            true => never_waits(locks) && self.committed.is_none(),
+            false => follows_rows || never_waits(locks),
+        };
         // A recheck compares committed rows, and those of a bulk load are not among them.
         let is_deferred = may_defer
             && self.locking.snapshot.is_some()

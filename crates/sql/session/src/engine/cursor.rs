@@ -452,10 +452,7 @@ impl Cursors {
             .as_ref()
             .and_then(|rows| rows.get(position).cloned());
         let row = rechecked.as_deref().or(row.as_ref());
-        let key = query.plan.keys.current(name, row, table, &env.catalog)?;
-        match env.catalog.table(table) {
-            Some(table) => self.lock().moves.follow(table, key, mark),
-            None => Ok(key),
-        }
+        let current = query.plan.keys.current(name, row, table, &env.catalog)?;
+        current.followed(&self.lock().moves, mark, &env.catalog)
     }
 }

@@ -74,10 +74,11 @@ pub(super) async fn lock_requested(
     since: Option<u64>,
 ) -> SqlResult<()> {
     let TableLocks {
-        relations,
+        mut relations,
         mode,
         is_nowait,
     } = frame.binder("").table_locks(lock)?;
+    add_partitions(frame, lock, &mut relations)?;
     let Frame { run, env, .. } = frame;
     let shared: Vec<_> = relations
         .iter()
@@ -90,6 +91,28 @@ pub(super) async fn lock_requested(
             run.transaction.locks.lock_table(table.storage, mode, since);
         }
     }
+    Ok(())
+}
+
+/// Adds the partitions of the tables that are not named with ONLY. They need no privileges.
+fn add_partitions(frame: &Frame, lock: &Lock, relations: &mut Vec<Oid>) -> SqlResult<()> {
+    let catalog = &frame.env.catalog;
+    let partitioned = |oid: &Oid| catalog.table(*oid).filter(|table| table.is_partitioned());
+    if relations.iter().all(|oid| partitioned(oid).is_none()) {
+        return Ok(());
+    }
+    let mut whole = lock.clone();
+    // ONLY does not reach the tables behind a view.
+    whole
+        .tables
+        .retain(|named| !named.only || frame.binder("").table(&named.name).is_err());
+    let roots = frame.binder("").table_locks(&whole)?.relations;
+    let mut seen = BTreeSet::from_iter(relations.iter().copied());
+    let below = roots
+        .iter()
+        .filter_map(partitioned)
+        .flat_map(|root| catalog.descendants(root));
+    relations.extend(below.map(|table| table.oid).filter(|oid| seen.insert(*oid)));
     Ok(())
 }
 

@@ -110,12 +110,7 @@ fn table_of(mut plan: &mut Plan) -> Option<&mut Arc<Table>> {
 
 /// A copy of a query for its rechecks, if its locking clause can be deferred.
 pub(super) fn query_to_recheck(query: &mut Query) -> Option<Arc<Query>> {
-    let mut has_partitions = false;
-    query
-        .plan
-        .visit(&mut |plan| has_partitions |= matches!(plan, Plan::Scan(table, _) if table.is_partitioned()));
-    (!has_partitions && (can_recheck(&mut query.plan) || can_skip_changes(&query.plan)))
-        .then(|| Arc::new(query.clone()))
+    (can_recheck(&mut query.plan) || can_skip_changes(&query.plan)).then(|| Arc::new(query.clone()))
 }
 
 /// Whether each result depends on its locked row alone, since a recheck would see later writes to
@@ -274,7 +269,9 @@ impl LockedRows {
             Some(recheck) if recheck.may_differ(workspace, &old).await? => Some(recheck),
             _ => None,
         };
-        let (mut keys, mut changes) = (old.clone(), BTreeMap::new());
+        let is_gone = |number: &&usize| self.candidates.has_lost_partition(**number, &frame.env.catalog);
+        let gone = numbers.iter().filter(is_gone).map(|number| (*number, None));
+        let (mut keys, mut changes) = (old.clone(), BTreeMap::from_iter(gone));
         if let Some(recheck) = recheck.filter(|recheck| recheck.can_follow)
             && (recheck.has_writes(workspace, &old, |key| Move::range(key, 0))).await?
         {
@@ -298,7 +295,7 @@ impl LockedRows {
             if before.get(at) == Some(&now) || changes.contains_key(&number) {
                 continue;
             }
-            let key = match now {
+            let key = match keys.get(at).cloned().zip(now) {
                 Some(_) if keys.get(at) == old.get(at) => self.candidates.keys().get(number).cloned(),
                 Some(moved) => Box::pin(self.candidates.lock_moved(&frame.run, moved, &frame.env)).await?,
                 None => None,

@@ -312,7 +312,9 @@ impl TransactionState {
         let dropped: Vec<&Table> = own()
             .filter(|table| self.dropped_on_commit.contains(&table.oid))
             .collect();
-        let emptied: Vec<&Table> = own().filter(|table| table.deletes_rows_on_commit).collect();
+        // Partitions have actions of their own, which TRUNCATE of their parent would override.
+        let is_emptied = |table: &&Table| table.deletes_rows_on_commit && !table.is_partitioned();
+        let emptied: Vec<&Table> = own().filter(is_emptied).collect();
         // New storage may hold a bulk load. For other tables, `delete_rows_on_commit` is enough.
         let has_new_storage = |table: &&Table| self.shared_table(table.storage).is_none();
         let mut text = String::new();

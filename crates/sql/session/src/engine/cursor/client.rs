@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::expr::{Env, Expr, eval_all};
 use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_types::error::state;
@@ -257,9 +257,9 @@ impl Cursors {
             if drops_index && matches!(cursor.origin, Origin::Routine(_)) {
                 continue;
             }
-            if let Some(table) =
-                changed_tables(before, after).find(|table| cursor.query.plan.tables.contains(&table.oid))
-            {
+            let is_read = |table: &Table| cursor.query.plan.tables.contains(&table.oid);
+            let is_used = |table: &&Table| is_read(table) || before.ancestors(table).any(is_read);
+            if let Some(table) = changed_tables(before, after).find(is_used) {
                 let what = format!(
                     "cannot {command} \"{}\" because cursor \"{name}\" is using it",
                     table.name

@@ -56,22 +56,28 @@ impl Moves {
         self.count += 1;
     }
 
-    /// The present key of the row that had this one at a mark. Empty: the row is deleted.
-    pub(in crate::engine) fn follow(&self, table: &Table, mut key: Row, mut mark: usize) -> SqlResult<Row> {
+    /// The present primary key of the row that was stored under `old` at a mark. `None`: it is
+    /// still there. Empty: it is deleted.
+    pub(in crate::engine) fn follow(
+        &self,
+        table: &Table,
+        mut old: Bytes,
+        mut mark: usize,
+    ) -> SqlResult<Option<Row>> {
         if self.lost.is_some() {
             let what = "too many primary keys have changed while a cursor was open";
             return Err(SqlError::over_limit(what).hint("Use the primary key instead of CURRENT OF."));
         }
-        let mut last = None;
+        let (mut key, mut last) = (None, None);
         loop {
-            let old = row_key(table, &key);
             let mut later = self.all.range((old.clone(), mark)..=(old, usize::MAX));
             // A statement moves a row once. What else it moves from there is another row.
             match later.find(|(_, (writer, _))| last != Some(*writer)) {
                 Some(((_, number), (writer, Some(new)))) => {
-                    (key, mark, last) = (new.clone(), number + 1, Some(*writer));
+                    (old, key) = (row_key(table, new), Some(new.clone()));
+                    (mark, last) = (number + 1, Some(*writer));
                 }
-                Some(_) => return Ok(Row::new()),
+                Some(_) => return Ok(Some(Row::new())),
                 None => return Ok(key),
             }
         }

@@ -35,8 +35,8 @@ fn hash(columns: &str) -> String {
     format!("md5(convert_to(ROW({columns})::text, 'UTF8'))")
 }
 
-/// A query of a table, for the source and for the target. ONLY leaves out the source's child tables.
-/// The target has none, but the user may have partitioned the table there.
+/// A query of a table, for the source and for the target. ONLY leaves out the source's child
+/// tables. The target has none, but the user may have partitioned the table there.
 fn for_both(list: &str, table: &Relation, clauses: &str) -> [String; 2] {
     ["ONLY ", ""].map(|only| format!("SELECT {list} FROM {only}{} {clauses}", table.name))
 }

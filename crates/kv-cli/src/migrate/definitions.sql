@@ -102,7 +102,7 @@ UNION ALL
 SELECT format('constraint %I of %s', conname, coalesce(r.name, t.name)), pg_get_constraintdef(c.oid)
 FROM pg_constraint c LEFT JOIN relations r ON r.oid = conrelid LEFT JOIN types t ON t.oid = contypid
 WHERE contype NOT IN ('n', 't') AND coalesce(r.name, t.name) IS NOT NULL
-    -- These follow from the constraint of a partitioned table, and servers name their copies differently.
+    -- These follow from those of partitioned tables, and servers name them differently.
     AND NOT (contype = 'f' AND conparentid <> 0 OR contype = 'c' AND coninhcount > 0 AND relispartition)
 UNION ALL
 SELECT format('%s %I of %s', kind, tgname, name), definition

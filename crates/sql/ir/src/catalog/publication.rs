@@ -91,7 +91,7 @@ impl Catalog {
             && !self.is_temporary_schema(table.schema)
     }
 
-    /// The highest of a table and its ancestors that a publication covers, if it includes the table.
+    /// The highest of a table and its ancestors that a publication covers, if it has the table.
     fn highest_covered<'a>(&'a self, publication: &Publication, table: &'a Table) -> Option<&'a Table> {
         let line = [table].into_iter().chain(self.ancestors(table));
         let covered = line.filter(|it| publication.covers(it) && self.is_publishable(it));

@@ -4,6 +4,7 @@
 //! writers, which check that version. Only CONCURRENTLY writes it beside them.
 //! So is their order: the named relations come first, and then those that the change reaches.
 
+mod partitions;
 mod parts;
 
 use std::collections::BTreeMap;
@@ -78,7 +79,10 @@ impl Ddl<'_> {
         }
         for table in self.catalog.differing_tables(&self.before) {
             for key in &table.foreign_keys {
-                if key_in(&self.before, table.oid, key).is_none() {
+                let is_freed = |old: &Table| old.frees_key(table, key.oid);
+                if key_in(&self.before, table.oid, key).is_none()
+                    || self.before.table(table.oid).is_some_and(is_freed)
+                {
                     need((key.to, for_version));
                     let below = self
                         .before
@@ -234,8 +238,18 @@ impl Ddl<'_> {
         }
     }
 
-    /// The locks on the relations that a statement names, even if it leaves them as they are.
+    /// The locks on the relations that a statement names, and on the partitions that it concerns,
+    /// even if it leaves them as they are.
     pub(super) fn named_locks(&self, statement: &ast::Ddl) -> SqlResult<Vec<(Oid, LockMode)>> {
+        let mut locks = Vec::new();
+        for (oid, mode) in self.named_relations(statement)? {
+            locks.push((oid, mode));
+            locks.extend(self.locks_below(statement, oid, mode));
+        }
+        Ok(locks)
+    }
+
+    fn named_relations(&self, statement: &ast::Ddl) -> SqlResult<Vec<(Oid, LockMode)>> {
         let for_index = |is_concurrent| {
             if is_concurrent {
                 ShareUpdateExclusive
@@ -267,7 +281,7 @@ impl Ddl<'_> {
             }
             ast::Ddl::CreateIndex(create) => (&create.table.name, for_index(create.concurrently)),
             ast::Ddl::CreateTrigger(create) => (&create.table, ShareRowExclusive),
-            // PostgreSQL's ACCESS EXCLUSIVE would stop the readers and writers of the other partitions.
+            // PostgreSQL's ACCESS EXCLUSIVE would stop the writers of the other partitions.
             ast::Ddl::CreateTable(ast::CreateTable {
                 partition_of: Some(of),
                 ..

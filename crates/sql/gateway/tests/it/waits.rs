@@ -19,6 +19,7 @@ mod merges;
 mod migrations;
 mod order;
 mod packed;
+mod partitions;
 mod partition_reads;
 mod publications;
 mod read_committed;

@@ -36,6 +36,21 @@ impl TableWrites {
         self.assigned |= column_bit(column);
     }
 
+    /// Counts the writes of a partition as those of a table above it, which may have other ids for
+    /// its columns, and another owner.
+    pub fn include(&mut self, partition: Self, has_same_owner: bool) {
+        self.commands |= partition.commands;
+        self.assigned = u64::MAX;
+        self.by = self.by.max(match partition.by {
+            WrittenBy::Owner if !has_same_owner => WrittenBy::Other,
+            by => by,
+        });
+        // An update may have moved the rows.
+        if self.has(Event::Delete) && self.has(Event::Insert) {
+            self.note(Event::Update, self.by);
+        }
+    }
+
     /// Whether a command has changed rows.
     pub fn has(self, command: Event) -> bool {
         self.commands & (1 << (command as u8)) != 0
@@ -99,6 +114,14 @@ impl Table {
             column.default = None;
         }
         ours == theirs
+    }
+
+    /// Whether one of its foreign keys may have rows in `new` that its old bound has ruled out. A
+    /// search through the partitioned table may have skipped it, so the key counts as new (R36a).
+    pub fn frees_key(&self, new: &Self, key: Oid) -> bool {
+        let mut keys = self.foreign_keys.iter();
+        (self.parent(), self.bound()) != (new.parent(), new.bound())
+            && keys.any(|known| known.oid == key && known.inherited_from.is_some())
     }
 
     /// The descriptor without privileges, comments, hints, and the validity of constraints.
@@ -174,8 +197,12 @@ impl Catalog {
         let is_new = |key: &ForeignKey| self.references_to(old.oid).all(|(_, known)| known.oid != key.oid);
         let has_new_children = later.references_to(old.oid).any(|(_, key)| is_new(key));
         let is_alike = std::ptr::eq(old, new) || old.is_written_like(new);
+        let is_freed = |(child, key): (&Table, &ForeignKey)| {
+            (self.table(child.oid)).is_some_and(|known| known.frees_key(child, key.oid))
+        };
         let fits = |writes: TableWrites| {
             self.events_fit(later, old, new, writes)
+                && !(writes.removes_keys && later.references_to(old.oid).any(is_freed))
                 && self.values_fit(later, old)
                 && (is_alike || can_refit(old.for_writers(), new.for_writers(), writes))
         };

@@ -13,6 +13,7 @@
 //!   way that matters to it;
 //! - ours has changed all objects of a group, to which theirs adds one;
 //! - ours has created an object with outdated default privileges, as `lacks_defaults` decides;
+//! - one of them changes a partition, and the other the bounds or constraints above it;
 //! - one of them makes a table unlogged, which the other adds to a publication.
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
@@ -22,6 +23,7 @@ mod fields;
 mod locks;
 mod needs;
 mod objects;
+mod partitions;
 mod records;
 mod renamed_roles;
 mod tables;
@@ -315,6 +317,8 @@ pub fn merge_renamed(
         && !own.lacks_defaults(&other, combines)
         && !own.has_unlogged_member(&other)
         && !other.has_unlogged_member(&own)
+        && !own.misses_ancestors(&other)
+        && !other.misses_ancestors(&own)
         && (aligned.is_none()
             || own.survives_renames(own_renamed, &other, mentioned)
                 && other.survives_renames(other_renamed, &own, mentioned))
@@ -385,6 +389,7 @@ pub(super) fn is_served_by(
 
 /// The objects of `latest` that `base` lacks, as far as they fit into it and into all of `derived`:
 /// their names are free, what they need is there or among them, and tables have their publications.
+/// A partition tree fits only as a whole.
 pub fn created_since(
     base: &Catalog,
     derived: &[&Catalog],
@@ -410,7 +415,10 @@ pub fn created_since(
     }
     loop {
         let present: BTreeSet<Oid> = fitting.keys().copied().collect();
-        fitting.retain(|_, (_, needed)| needed.iter().all(|oid| !is_new(*oid) || present.contains(oid)));
+        fitting.retain(|own, (_, needed)| {
+            needed.iter().all(|oid| !is_new(*oid) || present.contains(oid))
+                && (partitions::relatives(latest, *own).iter()).all(|oid| present.contains(oid))
+        });
         if fitting.len() == present.len() {
             return fitting.into_values().map(|(object, _)| object.clone()).collect();
         }

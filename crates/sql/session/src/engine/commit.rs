@@ -22,6 +22,7 @@ use super::Engine;
 use super::client::EngineSession;
 use super::conflict_queue::Contender;
 use super::contention_stats::Phase;
+use super::locks::partitions_marker;
 use super::notifications::{Lane, Listener};
 use super::transaction::{Redo, TransactionState, no_transaction};
 
@@ -269,6 +270,17 @@ impl TransactionState {
         oids.into_iter().map(keys::descriptor).collect()
     }
 
+    /// Has the commit of a serializable writer check that the tables that it has read still have
+    /// their partitions. No range that it has read covers the rows of a new one (R36a).
+    fn check_read_partitions(&self) {
+        let read = self.scope.locks.read_objects().into_iter();
+        let tables = read.filter_map(|storage| self.shared_table(storage));
+        for table in tables.filter(|table| table.is_partitioned()) {
+            self.workspace
+                .check_key_since(partitions_marker(table), self.workspace.first_snapshot());
+        }
+    }
+
     /// The tables, views and routines of a committed catalog that it has read.
     pub(super) fn used_objects<'c>(&self, catalog: &'c Catalog) -> Vec<&'c Arc<Object>> {
         let read = self.scope.locks.read_objects().into_iter();
@@ -318,6 +330,7 @@ impl Engine {
             for key in open.read_definitions(is_block) {
                 open.txn.check_at_commit(key).await?;
             }
+            open.check_read_partitions();
         }
         if open.changes_publications() {
             Box::pin(open.fence_published_tables()).await?;

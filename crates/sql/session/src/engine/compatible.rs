@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{LockedRow, SequenceState};
-use meridian_sql_ir::catalog::{Catalog, Compatibility, keys};
+use meridian_sql_executor::{LockedRow, SequenceState, TableUse};
+use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, TableWrites, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::{key_values, logged};
 use meridian_sql_types::error::Refusal;
@@ -109,7 +109,10 @@ impl TransactionState {
             let Some(table) = before.table_stored_at(storage) else {
                 return Compatibility::Unchanged;
             };
-            let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
+            let writes = (used.lock.mode == LockMode::RowExclusive).then(|| match table.is_partitioned() {
+                true => writes_below(&self.scope.locks.uses(), &before, table),
+                false => used.writes,
+            });
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
             let is_named = used.lock.mode != LockMode::RowShare || self.scope.locks.has_read(storage);
             let mut found = before.compatibility(latest, table, writes, is_checked, is_named);
@@ -319,6 +322,20 @@ impl Engine {
         earlier.rollback().await;
         Ok(are_same)
     }
+}
+
+/// What a transaction has done to the rows of a partitioned table, whose policies and statement
+/// triggers its partitions lack.
+fn writes_below(uses: &[TableUse], catalog: &Catalog, table: &Table) -> TableWrites {
+    let mut writes = TableWrites::default();
+    for used in uses {
+        if let Some(leaf) = catalog.table_stored_at(used.lock.storage)
+            && catalog.ancestors(leaf).any(|above| above.oid == table.oid)
+        {
+            writes.include(used.writes, leaf.owner == table.owner);
+        }
+    }
+    writes
 }
 
 /// The exact ways to enforce its locks that a transaction has turned to.

@@ -11,6 +11,7 @@ use meridian_sql_monitor::contention_stats::key_values;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlError};
 
+use super::locks::partitions_marker;
 use super::transaction::TransactionState;
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
@@ -24,8 +25,12 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
         ));
     }
     let key = error.refusal().and_then(Refusal::key).cloned();
+    let is_about_partitions = key.as_ref().is_some_and(|key| {
+        let table = keys::storage(key).and_then(|storage| open.shared_table(storage));
+        table.is_some_and(|table| table.is_partitioned() && *key == partitions_marker(table))
+    });
     error.message.push_str(match &key {
-        Some(key) if is_schema(key) => " (OC001)",
+        Some(key) if is_schema(key) || is_about_partitions => " (OC001)",
         _ => " (OC000)",
     });
     let Some(key) = key else {
@@ -64,6 +69,8 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
         changed_row(table, &locked, did, &env)
     } else if (first_pointer..pointers_end).contains(&key) {
         format!("Another transaction has changed the primary key of a row of table \"{name}\".")
+    } else if is_about_partitions {
+        format!("Another transaction has locked table \"{name}\" or changed its partitions.")
     } else if (start..end).contains(&key) {
         format!("Another transaction has locked table \"{name}\".")
     } else if is_version && has_locked {

@@ -13,6 +13,7 @@
 //! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
 //! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
 //! | a schema change in such a mode | the version key | the same, if it has read the table |
+//! | a partition that comes or goes (R36a) | its parent's marker of SHARE UPDATE EXCLUSIVE | |
 //!
 //! So whichever of two such transactions commits second has a conflict, unless it has never seen
 //! the rows of the first, which are gone (R29b). A schema change that has not read its table has
@@ -247,6 +248,9 @@ impl TransactionState {
         context: &Context,
     ) -> SqlResult<Vec<LockedTable>> {
         let mut excluding = Vec::new();
+        if self.changes_schema() {
+            Box::pin(self.mark_changed_partitions()).await?;
+        }
         for lock in self.scope.locks.tables() {
             // A snapshot keeps what it reads.
             if lock.mode != LockMode::AccessShare && self.shared_table(lock.storage).is_some() {
@@ -265,6 +269,7 @@ impl TransactionState {
         let changed = changed_tables(&self.before, &self.catalog)
             .filter(|table| self.workspace.has_written_version(table.storage));
         let read = changed
+            .flat_map(|table| [table].into_iter().chain(self.locked_partitions(table)))
             .chain(parents)
             .filter(|table| self.scope.locks.has_read(table.storage));
         let discarded = self.discarded().filter(|_| self.discardable.is_some());
@@ -282,6 +287,35 @@ impl TransactionState {
         }
         excluding.extend(of_changes);
         Ok(excluding)
+    }
+
+    /// The version of a partitioned table stays if it gets a partition. The marker shows that to
+    /// those who rely on all its rows: the holders of strong locks, and serializable readers.
+    async fn mark_changed_partitions(&self) -> SqlResult<()> {
+        let revision = |table: &Table| table.partition_key.as_ref().map(|key| key.revision);
+        for old in Vec::from_iter(changed_tables(&self.before, &self.catalog)) {
+            if self
+                .catalog
+                .table(old.oid)
+                .is_some_and(|new| revision(new) != revision(old))
+            {
+                self.workspace.delete(partitions_marker(old)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The partitions from which a change of their table has kept the writers, and no more.
+    fn locked_partitions(&self, table: &Table) -> Vec<&Table> {
+        let mut all = self.before.descendants(table);
+        all.retain(|partition| !self.workspace.has_written_version(partition.storage));
+        if !all.is_empty() {
+            let locks = self.scope.locks.uses().into_iter().map(|used| used.lock);
+            let strong = locks.filter(|lock| lock.mode.excludes_checks());
+            let locked = BTreeSet::from_iter(strong.map(|lock| lock.storage));
+            all.retain(|partition| locked.contains(&partition.storage));
+        }
+        all
     }
 
     /// The locks with which it has kept the writers from a table that it changes, the oldest first.
@@ -531,6 +565,11 @@ pub(super) fn conflicting_markers(storage: u32, mode: LockMode) -> Vec<(Bytes, B
     }
 }
 
+/// The key that is written whenever a table gets or loses a partition.
+pub(super) fn partitions_marker(table: &Table) -> Bytes {
+    keys::lock_marker(table.storage, keys::SHARE_UPDATE_MARKER)
+}
+
 /// The range of a table's rows.
 pub(super) fn rows_of(table: &Table) -> (Bytes, Bytes) {
     keys::entries(table.storage, table.primary().map_or(0, |index| index.id))
@@ -552,8 +591,10 @@ pub(super) fn new_parents<'a>(before: &'a Catalog, after: &Catalog) -> Vec<&'a T
 
 /// The same for the foreign keys of one table.
 pub(super) fn new_parents_of<'a>(before: &'a Catalog, table: &Table) -> impl Iterator<Item = &'a Table> {
-    let known = before.table(table.oid).map(|old| old.foreign_keys.as_slice());
-    let is_new = move |oid| known.unwrap_or_default().iter().all(|key| key.oid != oid);
+    let known = before.table(table.oid);
+    let is_new = move |oid| {
+        known.is_none_or(|old| old.foreign_keys.iter().all(|key| key.oid != oid) || old.frees_key(table, oid))
+    };
     let new = table.foreign_keys.iter().filter(move |key| is_new(key.oid));
     let named = new.filter_map(|key| before.table(key.to));
     named.flat_map(|parent| before.descendants(parent).into_iter().chain([parent]))

@@ -1,0 +1,178 @@
+//! Writers and schema changes beside partitions that come and go (R36a).
+
+use super::script::{by_default, read_committed};
+
+/// Rules out a replay, which would hide what the commit decides.
+const NO_REPLAY: &str = "SAVEPOINT s; ROLLBACK TO s";
+const SETUP: &str = "c: CREATE TABLE p (k int PRIMARY KEY, v int) PARTITION BY LIST (k); \
+    CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1, 2); \
+    CREATE TABLE p3 PARTITION OF p FOR VALUES IN (3, 4); INSERT INTO p VALUES (1, 0), (3, 0)";
+const DEFAULT: &str = "c: CREATE TABLE rest PARTITION OF p DEFAULT; INSERT INTO p VALUES (9, 0)";
+const NESTED_DEFAULT: &str = "c: CREATE TABLE rest PARTITION OF p DEFAULT PARTITION BY RANGE (k)";
+const ADD_5: &str = "CREATE TABLE p5 PARTITION OF p FOR VALUES IN (5)";
+const ADD_BELOW: &str = "CREATE TABLE low PARTITION OF rest FOR VALUES FROM (0) TO (10)";
+
+#[tokio::test]
+async fn new_partitions_pass_the_writers_of_the_others() {
+    let script = format!(
+        "{SETUP}
+        {DEFAULT}
+        c: UPDATE p SET v = 1; ALTER TABLE p ADD FOREIGN KEY (v) REFERENCES t
+        a: BEGIN; {NO_REPLAY}; INSERT INTO p VALUES (2, 2); UPDATE p SET k = 4 WHERE k = 3
+        b: {ADD_5}; CREATE TABLE p6 (v int, k int NOT NULL)
+        b: ALTER TABLE p ATTACH PARTITION p6 FOR VALUES IN (6)
+        a: COMMIT
+        b: SELECT sum(k) FROM p => 16"
+    );
+    by_default(&script).await;
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn no_row_commits_into_a_default_partition_that_has_lost_its_value() {
+    let script = format!(
+        "{SETUP}
+        {DEFAULT}
+        a: BEGIN; INSERT INTO p VALUES (5, 0)
+        c: BEGIN; {NO_REPLAY}; INSERT INTO p VALUES (6, 0)
+        b: CREATE TABLE p5 PARTITION OF p FOR VALUES IN (5, 6)
+        a: COMMIT
+        c: COMMIT => error 40001
+        b: SELECT tableoid::regclass FROM p WHERE k + 0 IN (5, 6) => p5"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_new_partition_waits_for_all_users_of_the_default_one() {
+    let script = format!(
+        "{SETUP}
+        {DEFAULT}; CREATE TABLE r (k int REFERENCES p ON DELETE CASCADE)
+        a: BEGIN; {NO_REPLAY}; INSERT INTO r VALUES (9)
+        b: {ADD_5} => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; DELETE FROM p WHERE k = 9
+        b: CREATE TABLE p9 PARTITION OF p FOR VALUES IN (9) => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; INSERT INTO p VALUES (6, 0)
+        b: CREATE TABLE p6 PARTITION OF p FOR VALUES IN (6) => waits
+        a: COMMIT
+        b resumes => error 23514"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn changes_at_different_levels_of_a_tree_conflict() {
+    let script = format!(
+        "{SETUP}
+        {NESTED_DEFAULT}
+        a: BEGIN; {ADD_5}
+        b: {ADD_BELOW}; INSERT INTO p VALUES (5, 0)
+        a: COMMIT => error 40001
+        b: SELECT k FROM p WHERE k = 5 => 5
+        c: CREATE TABLE x (k int) PARTITION BY LIST (k); CREATE TABLE y (k int) PARTITION BY LIST (k)
+        c: CREATE TABLE x1 PARTITION OF x DEFAULT PARTITION BY LIST (k)
+        c: CREATE TABLE y1 PARTITION OF y DEFAULT PARTITION BY LIST (k)
+        a: BEGIN; ALTER TABLE x1 ATTACH PARTITION y DEFAULT
+        b: ALTER TABLE y1 ATTACH PARTITION x DEFAULT
+        a: COMMIT => error 40001
+        c: ALTER TABLE p1 ALTER v SET NOT NULL
+        a: BEGIN; ALTER TABLE p1 ALTER v DROP NOT NULL
+        b: ALTER TABLE p ALTER v SET NOT NULL
+        a: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+    let script = format!(
+        "{SETUP}
+        {NESTED_DEFAULT}
+        a: BEGIN; {ADD_BELOW}; INSERT INTO p VALUES (5, 0)
+        b: {ADD_5} => waits
+        a: COMMIT
+        b resumes => error 23514"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_serializable_writer_misses_no_row_of_a_new_partition() {
+    let begin = "BEGIN ISOLATION LEVEL SERIALIZABLE";
+    let script = format!(
+        "{SETUP}
+        a: {begin}; SELECT count(*) FROM p WHERE k = 5 => 0
+        c: {begin}; UPDATE p SET v = 1 WHERE k = 1
+        b: {ADD_5}
+        b: {begin}; INSERT INTO p SELECT 5, count(*) FROM child; COMMIT
+        a: INSERT INTO child VALUES (1); COMMIT => error 40001
+        c: COMMIT"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_statement_that_has_waited_finds_the_new_partition() {
+    let script = format!(
+        "{SETUP}
+        a: BEGIN; {ADD_5}; INSERT INTO p VALUES (5, 0)
+        b: BEGIN; {NO_REPLAY}; TRUNCATE p => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT; SELECT count(*) FROM p => 0"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn no_referenced_row_leaves_with_its_partition() {
+    let start = format!(
+        "{SETUP}; CREATE TABLE r (k int REFERENCES p)
+        a: BEGIN; INSERT INTO r VALUES (3)"
+    );
+    let detach = "ALTER TABLE p DETACH PARTITION p3";
+    by_default(&format!("{start}\nb: {detach}\na: COMMIT => error 40001")).await;
+    let script = format!("{start}\nb: BEGIN; {detach} => waits\na: COMMIT\nb resumes => error 23503");
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_deletion_misses_no_reference_in_a_new_or_detached_partition() {
+    let script = format!(
+        "{SETUP}; ALTER TABLE p ADD FOREIGN KEY (k) REFERENCES t; INSERT INTO t VALUES (5)
+        a: BEGIN; {NO_REPLAY}; DELETE FROM t WHERE id = 5
+        b: {ADD_5}; INSERT INTO p VALUES (5, 0)
+        a: COMMIT => error 40001
+        a: BEGIN; {NO_REPLAY}; DELETE FROM t WHERE id = 2
+        b: ALTER TABLE p DETACH PARTITION p3; INSERT INTO p3 VALUES (2, 0)
+        a: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn changes_of_the_partitioned_table_alone_concern_the_rows_of_its_partitions() {
+    let script = format!(
+        "{SETUP}; CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'
+        a: BEGIN; {NO_REPLAY}; INSERT INTO p VALUES (2, 0)
+        b: CREATE TRIGGER noted AFTER INSERT ON p EXECUTE FUNCTION f()
+        a: COMMIT => error 40001
+        a: BEGIN; CREATE TABLE copy AS TABLE p; ALTER TABLE p RENAME TO retired
+        b: INSERT INTO p VALUES (2, 0)
+        a: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn an_old_snapshot_prunes_by_its_own_bounds() {
+    let script = format!(
+        "{SETUP}
+        {DEFAULT}
+        a: BEGIN; {NO_REPLAY}; SELECT k FROM p WHERE k = 9 => 9
+        b: DELETE FROM p WHERE k = 9; CREATE TABLE p9 PARTITION OF p FOR VALUES IN (9)
+        a: SAVEPOINT t; TABLE p9 => error 42P01
+        a: ROLLBACK TO t; SELECT k FROM p WHERE k = 9 => 9"
+    );
+    by_default(&script).await;
+}

@@ -184,6 +184,10 @@ impl Mutation {
                 ("SQL clients with locks and migrations", sql::locking)
             }
             Self::Rule(Rule::NewParent) => ("SQL clients, new foreign keys", sql::referring),
+            Self::Rule(Rule::PartitionBound | Rule::PartitionReference) => (
+                "SQL clients, partitions that come and go, lost locks",
+                sql::partitioning,
+            ),
             Self::Rule(Rule::EarlierChecks) => {
                 ("SQL clients that transfer, lost locks", sql::losing_accounts)
             }

@@ -94,8 +94,8 @@ impl Plan {
         self.commit_quickly();
     }
 
-    /// Fits many large commits into a short run.
-    fn commit_quickly(&mut self) {
+    /// Fits many commits into a short run.
+    pub(super) fn commit_quickly(&mut self) {
         (self.latency, self.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
         self.clock_bound = Duration::from_micros(500);
         self.chaos = Duration::from_secs(8);

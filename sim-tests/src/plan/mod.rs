@@ -334,6 +334,9 @@ impl Plan {
                 plan.place(&mut part("shard placement"));
             }
             plan.choose_sql_feature(&mut part("sql feature"));
+            if sql::has_partitions(seed) {
+                plan.change_partitions();
+            }
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();

@@ -12,6 +12,11 @@ use rand::seq::SliceRandom;
 use super::{ClientHost, Plan, RangeChanges, Ranges, Region, pick};
 use crate::sql::{Feature, Work};
 
+/// Whether the seed changes partitions. Not drawn at random, so that the seeds of CI have one.
+pub(super) fn has_partitions(seed: u64) -> bool {
+    seed % 64 == 22
+}
+
 /// When the operator splits ranges inside tables (R36).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableSplits {
@@ -145,6 +150,17 @@ impl Plan {
                 feature => feature,
             });
         }
+    }
+
+    /// Replaces the SQL clients by those of a partitioned table, at both levels.
+    pub fn change_partitions(&mut self) {
+        self.sql = Some(SqlClients {
+            read_committed_sessions: 1,
+            change_every: Some(Duration::from_millis(100)),
+            ..SqlClients::waiting(&[Work::Shelves])
+        });
+        self.has_locks = true;
+        self.commit_quickly();
     }
 
     /// Splits the tables in every other quiet seed, and in most other seeds with SQL.

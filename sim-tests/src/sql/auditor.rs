@@ -8,7 +8,9 @@ use rand::Rng;
 
 use super::session::{Level, Session, integer};
 use super::stored::Inspector;
-use super::{Feature, HOST, Process, Work, bales, counters, families, forms, gauges, lots, seats, stock};
+use super::{
+    Feature, HOST, Process, Work, bales, counters, families, forms, gauges, lots, seats, shelves, stock,
+};
 use crate::plan::{ClientHost, TableSplits};
 use crate::workload::{Connect, Connector, Phase};
 
@@ -195,5 +197,6 @@ const fn rule(work: Work) -> &'static str {
         Work::Bales => bales::RULE,
         Work::Gauges => gauges::RULE,
         Work::Seats => seats::RULE,
+        Work::Shelves => shelves::RULE,
     }
 }

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use super::session::Session;
-use super::{Process, Work, families, forms, names, payments};
+use super::{Process, Work, families, forms, names, payments, shelves};
 use crate::workload::Phase;
 
 /// How often the schema changes after the faults, when every client must make progress.
@@ -144,6 +144,7 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE stay DROP CONSTRAINT one_stay;
              ALTER TABLE stay ADD CONSTRAINT one_stay EXCLUDE USING gist (nights WITH &&) INITIALLY DEFERRED",
         ],
+        Work::Shelves => shelves::CHANGES,
         Work::Forms => &[],
     }
 }
@@ -174,6 +175,7 @@ pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Sessi
                 Some(names::ADD_PAIRS) => vec![state::UNDEFINED_OBJECT],
                 Some(names::FORBID_NEW) => vec![state::DUPLICATE_OBJECT],
                 Some(names::VALIDATE) => vec![state::CHECK_VIOLATION, state::UNDEFINED_OBJECT],
+                _ if *work == Work::Shelves => shelves::OBSTACLES.to_vec(),
                 _ => Vec::new(),
             };
             expected.extend(may_deadlock.then_some(state::DEADLOCK_DETECTED));

@@ -29,6 +29,7 @@
 //! | `bales` | large inserts are visible atomically, and take no key twice |
 //! | `gauges` | triggers fire once, and notifications arrive once and in order |
 //! | `seats` | deferred and exclusion constraints hold |
+//! | `shelves` | partitions keep their bounds, rows and references while others come and go |
 //!
 //! | module | what it does |
 //! |---|---|
@@ -52,6 +53,8 @@
 //! validates those that pause, and the retention is 2 s. SQL nodes crash often. At the end, no
 //! layer and no staged key may be left. In a third of these seeds, `lots` is the only workload, and
 //! its table often has several layers. A sixth of them run `bales`.
+//!
+//! One seed in 64 runs only `shelves`.
 
 mod auditor;
 mod bales;
@@ -79,6 +82,7 @@ pub mod runaways;
 mod seats;
 mod serials;
 mod session;
+mod shelves;
 mod stock;
 pub mod stored;
 mod transfers;
@@ -148,6 +152,8 @@ pub enum Work {
     Gauges,
     /// Rows under deferred and exclusion constraints.
     Seats,
+    /// Rows of a table whose partitions change.
+    Shelves,
 }
 
 impl Work {
@@ -203,6 +209,7 @@ impl Work {
             Self::Bales => "bales",
             Self::Gauges => "gauges",
             Self::Seats => "seats",
+            Self::Shelves => "shelves",
         }
     }
 
@@ -225,6 +232,7 @@ impl Work {
             Self::Bales => bales::SETUP,
             Self::Gauges => gauges::SETUP,
             Self::Seats => seats::SETUP,
+            Self::Shelves => shelves::SETUP,
         }
     }
 
@@ -236,6 +244,11 @@ impl Work {
             Self::Payments | Self::Bales => &[state::UNIQUE_VIOLATION],
             Self::Families => &[state::FOREIGN_KEY_VIOLATION, state::UNIQUE_VIOLATION],
             Self::Seats => &[state::UNIQUE_VIOLATION, state::EXCLUSION_VIOLATION],
+            Self::Shelves => &[
+                state::FOREIGN_KEY_VIOLATION,
+                state::UNIQUE_VIOLATION,
+                state::CHECK_VIOLATION,
+            ],
             _ => &[],
         }
     }
@@ -268,6 +281,7 @@ impl Work {
             Self::Bales => bales::step(session, rng, notes).await,
             Self::Gauges => gauges::step(session, rng, notes).await,
             Self::Seats => seats::step(session, rng).await,
+            Self::Shelves => shelves::step(session, rng, notes).await,
         }
     }
 
@@ -290,6 +304,7 @@ impl Work {
             Self::Bales => bales::check(session).await,
             Self::Gauges => gauges::check(session).await,
             Self::Seats => seats::check(session).await,
+            Self::Shelves => shelves::check(session).await,
         }
     }
 }
@@ -393,6 +408,9 @@ impl Process {
             all.push(auditor::run(self).boxed_local());
             if self.plan.change_every.is_some() && self.plan.works.contains(&Work::Families) {
                 all.push(heirs::run(self).boxed_local());
+            }
+            if self.plan.works.contains(&Work::Shelves) {
+                all.push(shelves::race(self).boxed_local());
             }
             all.extend(self.plan.feature.map(|feature| feature.run(self).boxed_local()));
         }

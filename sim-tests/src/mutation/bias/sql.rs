@@ -119,6 +119,13 @@ pub(super) fn referring(plan: &mut Plan) {
     plan.sql = Some(SqlClients::restless(&[Work::Families]));
 }
 
+pub(super) fn partitioning(plan: &mut Plan) {
+    plan.change_partitions();
+    (plan.faults, plan.changes) = (Faults::default(), None);
+    (plan.clocks_beyond_bound, plan.think) = (false, Duration::from_millis(30));
+    lose_locks(plan);
+}
+
 /// Locks hide most of the rules that are there in case they are lost.
 fn lose_locks(plan: &mut Plan) {
     plan.has_locks = true;

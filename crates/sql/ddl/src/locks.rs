@@ -350,6 +350,7 @@ fn mode_of_action(action: &TableAction) -> LockMode {
                 ColumnAction::SetStatistics(_) | ColumnAction::SetParameters(_) | ColumnAction::ResetParameters(_),
         }
         | TableAction::ValidateConstraint(_)
+        | TableAction::AttachIndex(_)
         | TableAction::AttachPartition(_)
         | TableAction::DetachPartition(_, ast::DetachMode::Concurrently)
         | TableAction::ClusterOn(_) => ShareUpdateExclusive,

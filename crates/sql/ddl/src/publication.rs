@@ -193,9 +193,10 @@ impl Ddl<'_> {
     }
 
     /// The events of a partition depend on the schemas, names and replica identities of its
-    /// ancestors, but its writers check only its own version. So it gets a new revision with them.
+    /// ancestors, but its writers check only its own version. So it gets a new revision with them,
+    /// even without a publication, which may commit first.
     pub(super) async fn republish_partitions(&mut self) -> SqlResult<()> {
-        if self.changed.is_empty() || self.catalog.publications().is_empty() {
+        if self.changed.is_empty() {
             return Ok(());
         }
         let sent = |table: &Table| {
@@ -208,18 +209,7 @@ impl Ddl<'_> {
             .filter(|table| table.is_partitioned())
         {
             if before.table(new.oid).is_some_and(|old| sent(old) != sent(new)) {
-                let is_published = |leaf: &&Table| {
-                    [&**before, catalog]
-                        .iter()
-                        .any(|it| !it.publications_of(leaf).is_empty())
-                };
-                leaves.extend(
-                    catalog
-                        .leaves(new)
-                        .into_iter()
-                        .filter(is_published)
-                        .map(|leaf| leaf.oid),
-                );
+                leaves.extend(catalog.leaves(new).into_iter().map(|leaf| leaf.oid));
             }
         }
         for leaf in leaves {

@@ -57,7 +57,11 @@ impl Ddl<'_> {
         for table in &tables {
             published.extend(Published::of_truncated(&self.catalog, table)?);
         }
-        for mut table in tables.into_iter().filter(|table| !table.is_partitioned()) {
+        for mut table in tables {
+            if table.is_partitioned() {
+                self.revise(table.oid).await?;
+                continue;
+            }
             self.discard(table.storage).await?;
             table.storage = self.oid().await?.0;
             self.renew_indexes(&mut table)?;

@@ -11,7 +11,9 @@ use super::{CheckKind, PendingCheck};
 #[derive(Clone, Debug, Default)]
 pub struct ConstraintModes {
     all: Option<bool>,
-    named: BTreeMap<Oid, bool>,
+    /// With the number of each setting.
+    named: BTreeMap<Oid, (u64, bool)>,
+    settings: u64,
 }
 
 impl ConstraintModes {
@@ -23,7 +25,8 @@ impl ConstraintModes {
 
     /// SET CONSTRAINTS for one constraint.
     pub fn set(&mut self, constraint: Oid, is_deferred: bool) {
-        self.named.insert(constraint, is_deferred);
+        self.settings += 1;
+        self.named.insert(constraint, (self.settings, is_deferred));
     }
 
     /// Whether a check is deferred to the end of the transaction.
@@ -31,15 +34,13 @@ impl ConstraintModes {
         if check.kind == CheckKind::Restrict {
             return false;
         }
-        let (mut table, mut constraint) = (catalog.table(check.id.0), check.id.1);
+        let own = catalog.table(check.id.0).map(|table| (table, check.id.1));
         // The mode of a partitioned table's constraint also holds for its partitions.
-        while let Some(partition) =
-            table.filter(|_| !self.named.is_empty() && !self.named.contains_key(&constraint))
-            && let Some(inherited) = partition.inherited_from(constraint)
-        {
-            (table, constraint) = (catalog.parent_of(partition), inherited);
-        }
-        table.is_some_and(|table| self.is_deferred(table, constraint))
+        let lineage = std::iter::successors(own, |(table, constraint)| {
+            Some((catalog.parent_of(table)?, table.inherited_from(*constraint)?))
+        });
+        let latest = lineage.max_by_key(|(_, constraint)| self.named.get(constraint));
+        latest.is_some_and(|(table, constraint)| self.is_deferred(table, constraint))
     }
 
     /// Whether a constraint is deferred at present.
@@ -47,7 +48,7 @@ impl ConstraintModes {
         table.initially_deferred(constraint).is_some_and(|initially| {
             self.named
                 .get(&constraint)
-                .copied()
+                .map(|(_, is_deferred)| *is_deferred)
                 .or(self.all)
                 .unwrap_or(initially)
         })

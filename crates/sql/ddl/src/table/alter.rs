@@ -97,10 +97,14 @@ impl Ddl<'_> {
             Some(_) => actions
                 .iter()
                 .try_for_each(|action| self.alter_sequence_relation(oid, action))?,
-
-            None => actions
-                .iter()
-                .try_for_each(|action| self.alter_index(oid, action))?,
+            None => {
+                for action in actions {
+                    match action {
+                        TableAction::AttachIndex(name) => self.attach_to_index(oid, name).await?,
+                        _ => self.alter_index(oid, action)?,
+                    }
+                }
+            }
         }
         if let (true, [TableAction::ValidateConstraint(name)]) = (is_async, actions.as_slice()) {
             self.record_validation(oid, &name.value).await?;

@@ -11,9 +11,6 @@ use crate::Ddl;
 
 impl Ddl<'_> {
     pub(super) fn alter_index(&mut self, oid: Oid, action: &TableAction) -> SqlResult<()> {
-        if let TableAction::AttachIndex(name) = action {
-            return self.attach_to_index(oid, name);
-        }
         let Some((table, index)) = self.catalog.index(oid) else {
             return Err(SqlError::internal("the index of a statement does not exist"));
         };

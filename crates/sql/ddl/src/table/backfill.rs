@@ -174,6 +174,12 @@ impl Ddl<'_> {
         };
         self.check_retyped_keys(&table, &retyped)?;
         if table.is_partitioned() {
+            // Its statistics are kept under its storage id, and have values of the old types.
+            if !values.is_empty() {
+                self.discard(table.storage).await?;
+                table.storage = self.oid().await?.0;
+                self.put_table(table);
+            }
             return Ok(retyped);
         }
         if !values.is_empty() || key(old) != key(&table) {

@@ -115,7 +115,8 @@ impl Ddl<'_> {
         self.catalog.leaves(table).into_iter().cloned().collect()
     }
 
-    /// Notes that a table has got or lost a partition, and returns the new revision.
+    /// Notes that a table has got or lost a partition, or that the statement relies on all of them.
+    /// Returns the new revision.
     pub(crate) async fn revise(&mut self, parent: Oid) -> SqlResult<u32> {
         let revision = self.oid().await?.0;
         self.change_table(parent, |table| {
@@ -285,6 +286,10 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
         }
         self.refuse_pending_checks(&old, "ALTER TABLE")?;
+        // The deferred check of a deleted row would search only the remaining partitions.
+        for key in old.foreign_keys.iter().filter(|key| key.inherited_from.is_some()) {
+            self.refuse_pending_checks(&self.current_table(key.to)?, "ALTER TABLE")?;
+        }
         let copies = old
             .triggers
             .iter()

@@ -31,7 +31,8 @@ pub struct PartitionKey {
     pub strategy: Strategy,
     /// Its columns and expressions.
     pub parts: Vec<KeyPart>,
-    /// A new number for each partition that comes or goes, so that two such changes conflict.
+    /// A new number for each partition that comes or goes, and for each statement that must not
+    /// miss one. So two such changes conflict.
     pub revision: u32,
 }
 

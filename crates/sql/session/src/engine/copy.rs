@@ -377,7 +377,8 @@ impl EngineSession {
         let was_replayable = open.log.is_complete();
         open.log.forbid_replay(NoReplay::Used("COPY FROM"));
         let shown = show(&frame, "COPY FROM", table.oid, "writing");
-        let tree = || frame.env.catalog.descendants(&table).into_iter().chain([&*table]);
+        let below = frame.env.catalog.descendants(&table);
+        let tree = || below.iter().copied().chain([&*table]);
         let has_triggers = tree().any(|table| !table.triggers.is_empty());
         let has_deferrable_key = tree()
             .flat_map(|table| &table.indexes)

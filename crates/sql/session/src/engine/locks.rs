@@ -292,13 +292,8 @@ impl TransactionState {
     /// The version of a partitioned table stays if it gets a partition. The marker shows that to
     /// those who rely on all its rows: the holders of strong locks, and serializable readers.
     async fn mark_changed_partitions(&self) -> SqlResult<()> {
-        let revision = |table: &Table| table.partition_key.as_ref().map(|key| key.revision);
         for old in Vec::from_iter(changed_tables(&self.before, &self.catalog)) {
-            if self
-                .catalog
-                .table(old.oid)
-                .is_some_and(|new| revision(new) != revision(old))
-            {
+            if old.has_other_partitions_in(&self.catalog) {
                 self.workspace.delete(partitions_marker(old)).await?;
             }
         }
@@ -307,15 +302,17 @@ impl TransactionState {
 
     /// The partitions from which a change of their table has kept the writers, and no more.
     fn locked_partitions(&self, table: &Table) -> Vec<&Table> {
-        let mut all = self.before.descendants(table);
-        all.retain(|partition| !self.workspace.has_written_version(partition.storage));
-        if !all.is_empty() {
-            let locks = self.scope.locks.uses().into_iter().map(|used| used.lock);
-            let strong = locks.filter(|lock| lock.mode.excludes_checks());
-            let locked = BTreeSet::from_iter(strong.map(|lock| lock.storage));
-            all.retain(|partition| locked.contains(&partition.storage));
+        if !table.is_partitioned() {
+            return Vec::new();
         }
-        all
+        let locks = self.scope.locks.uses().into_iter().map(|used| used.lock);
+        let strong = locks.filter(|lock| lock.mode.excludes_checks());
+        BTreeSet::from_iter(strong.map(|lock| lock.storage))
+            .into_iter()
+            .filter(|storage| !self.workspace.has_written_version(*storage))
+            .filter_map(|storage| self.before.table_stored_at(storage))
+            .filter(|locked| self.before.ancestors(locked).any(|above| above.oid == table.oid))
+            .collect()
     }
 
     /// The locks with which it has kept the writers from a table that it changes, the oldest first.

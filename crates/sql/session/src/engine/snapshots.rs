@@ -270,6 +270,26 @@ impl EngineSession {
         }
         Ok(!added.is_empty())
     }
+
+    /// A row that fits no partition of the snapshot may fit a newer one. Clients retry after a
+    /// conflict, but not after a violation.
+    pub(super) async fn blame_old_partitions(&mut self, error: SqlError) -> SqlError {
+        let names = error.names.as_ref().filter(|names| names.constraint.is_none());
+        let may_be_old = |open: &&TransactionState| {
+            open.concurrency == Concurrency::Optimistic && !self.block.is_autocommit()
+        };
+        if let Some(name) = names.and_then(|names| names.table.as_ref())
+            && let Some(open) = self.open.as_ref().filter(may_be_old)
+            && let Ok((latest, _)) = self.engine.latest_catalog(&open.before).await
+            && (open.before.differing_tables(&latest))
+                .any(|old| old.name == *name && old.has_other_partitions_in(&latest))
+        {
+            return Refusal::Outdated.error().detail(format!(
+                "Another transaction has changed the partitions of \"{name}\"."
+            ));
+        }
+        error
+    }
 }
 
 impl TransactionState {

@@ -8,7 +8,7 @@ use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::invalid;
+use super::{invalid, invalid_table};
 use crate::Ddl;
 use crate::drop::Target;
 use crate::table::require_unused_constraint;
@@ -219,7 +219,11 @@ impl Ddl<'_> {
     }
 
     /// ALTER INDEX … ATTACH PARTITION.
-    pub(in crate::table) fn attach_to_index(&mut self, oid: Oid, name: &QualifiedName) -> SqlResult<()> {
+    pub(in crate::table) async fn attach_to_index(
+        &mut self,
+        oid: Oid,
+        name: &QualifiedName,
+    ) -> SqlResult<()> {
         let missing = || SqlError::internal("the index of a statement does not exist");
         let (parent, index) = self.catalog.index(oid).ok_or_else(missing)?;
         if !parent.is_partitioned() {
@@ -234,8 +238,7 @@ impl Ddl<'_> {
         }
         let (table, own) = (table.oid, own.oid);
         self.change_index(table, own, |own| own.inherited_from = Some(oid));
-        self.validate_upwards(oid);
-        Ok(())
+        self.validate_upwards(oid).await
     }
 
     fn change_index(&mut self, table: Oid, oid: Oid, change: impl FnOnce(&mut Index)) {
@@ -249,17 +252,22 @@ impl Ddl<'_> {
     }
 
     /// Makes an index of a partitioned table valid if all partitions have a valid one, and so on.
-    fn validate_upwards(&mut self, oid: Oid) {
+    /// Another statement may be attaching the last of them, or dropping the index.
+    async fn validate_upwards(&mut self, oid: Oid) -> SqlResult<()> {
         let mut next = Some(oid);
         while let Some((table, index)) = next.and_then(|oid| self.catalog.index(oid)) {
             let is_valid = |own: &Index| own.inherited_from == Some(index.oid) && !own.is_building;
             let mut partitions = self.catalog.partitions(table.oid).into_iter();
-            if !index.is_building || !partitions.all(|partition| partition.indexes.iter().any(is_valid)) {
-                return;
+            let is_complete =
+                index.is_building && partitions.all(|partition| partition.indexes.iter().any(is_valid));
+            next = index.inherited_from.filter(|_| is_complete);
+            let (table, index) = (table.oid, index.oid);
+            self.revise(table).await?;
+            if is_complete {
+                self.change_index(table, index, |index| index.is_building = false);
             }
-            next = index.inherited_from;
-            self.change_index(table.oid, index.oid, |index| index.is_building = false);
         }
+        Ok(())
     }
 
     /// Refuses to drop a part of a partition without the part of its parent that it stands for.
@@ -271,14 +279,16 @@ impl Ddl<'_> {
             };
             let env = self.env();
             let (part, whole) = (target.describe(&env), whole.describe(&env));
-            let code = match target {
-                Target::Column(..) | Target::Constraint(..) => state::INVALID_TABLE_DEFINITION,
-                _ => state::DEPENDENT_OBJECTS_STILL_EXIST,
+            let error = match target {
+                Target::Column(..) | Target::Constraint(..) => {
+                    invalid_table(format!("cannot drop inherited {part}"))
+                }
+                _ => SqlError::new(
+                    state::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!("cannot drop {part} because {whole} requires it"),
+                ),
             };
-            return Err(
-                SqlError::new(code, format!("cannot drop {part} because {whole} requires it"))
-                    .hint(format!("You can drop {whole} instead.")),
-            );
+            return Err(error.hint(format!("You can drop {whole} instead.")));
         }
         Ok(())
     }

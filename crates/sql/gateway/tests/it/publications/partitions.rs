@@ -81,6 +81,10 @@ async fn open_writers_follow_the_publications_of_ancestors() {
         rows(&b, change).await;
         publisher.run(&a, &format!("COMMIT => {expected}")).await;
     }
+    rows(&b, "ALTER PUBLICATION p SET (publish_via_partition_root = false)").await;
+    rows(&a, "BEGIN; TRUNCATE middle").await;
+    rows(&b, "ALTER PUBLICATION p SET (publish_via_partition_root)").await;
+    publisher.run(&a, "COMMIT => T middle").await;
     // These writers are replayed. The first has made ancestors that the other catalog lacks.
     let below = "CREATE TABLE new PARTITION OF root FOR VALUES FROM (90) TO (99) PARTITION BY LIST (id);
         CREATE TABLE newest PARTITION OF new DEFAULT";

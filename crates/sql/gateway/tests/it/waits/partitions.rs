@@ -176,3 +176,64 @@ async fn an_old_snapshot_prunes_by_its_own_bounds() {
     );
     by_default(&script).await;
 }
+
+#[tokio::test]
+async fn an_old_snapshot_misses_no_new_partition() {
+    let script = format!(
+        "{SETUP}
+        a: BEGIN; SELECT count(*) FROM t WHERE id = 0 => 0
+        c: BEGIN; {NO_REPLAY}; SELECT count(*) FROM p => 2
+        b: {ADD_5}; INSERT INTO p VALUES (5, 0)
+        c: INSERT INTO p VALUES (5, 0) => error 40001
+        a: TRUNCATE p; COMMIT => error 40001
+        b: SELECT count(*) FROM p => 3
+        b: BEGIN; INSERT INTO p VALUES (6, 0) => error 23514"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_new_check_misses_no_partition_that_has_replaced_its_own() {
+    for replacement in ["CHECK (v < 500)", "CHECK (v < 5) NOT VALID"] {
+        let script = format!(
+            "{SETUP}; ALTER TABLE p3 ADD CONSTRAINT small CHECK (v < 5)
+            a: BEGIN; {NO_REPLAY}; ALTER TABLE p ADD CONSTRAINT small CHECK (v < 5)
+            b: ALTER TABLE p3 DROP CONSTRAINT small; INSERT INTO p VALUES (4, 99)
+            b: ALTER TABLE p3 ADD CONSTRAINT small {replacement}
+            a: COMMIT => error 40001"
+        );
+        by_default(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn attached_indexes_are_ordered_with_the_changes_of_their_parent() {
+    let start = format!(
+        "{SETUP}; CREATE INDEX i ON ONLY p (v); CREATE INDEX i1 ON p1 (v); CREATE INDEX i3 ON p3 (v)
+        a: BEGIN; ALTER INDEX i ATTACH PARTITION i3"
+    );
+    let attach = "ALTER INDEX i ATTACH PARTITION i1";
+    let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass => t";
+    by_default(&format!("{start}\nb: {attach}\na: COMMIT\nb: {is_valid}")).await;
+    read_committed(&format!(
+        "{start}\nb: {attach} => waits\na: COMMIT\nb resumes\nb: {is_valid}"
+    ))
+    .await;
+    let is_gone = "SELECT to_regclass('i3') IS NULL => t";
+    read_committed(&format!(
+        "{start}\nb: DROP INDEX i => waits\na: COMMIT\nb resumes\nb: {is_gone}"
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_deferred_check_misses_no_detached_partition() {
+    let detach = "DELETE FROM t WHERE id = 1; ALTER TABLE p DETACH PARTITION p1";
+    let script = format!(
+        "{SETUP}; UPDATE p SET v = 1 WHERE k = 1; DELETE FROM p WHERE k = 3
+        c: ALTER TABLE p ADD FOREIGN KEY (v) REFERENCES t INITIALLY DEFERRED
+        a: {detach} => error 55006
+        a: SET CONSTRAINTS ALL IMMEDIATE; {detach} => error 23503"
+    );
+    by_default(&script).await;
+}

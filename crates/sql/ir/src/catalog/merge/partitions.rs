@@ -7,7 +7,7 @@ use meridian_sql_types::Oid;
 
 use super::Side;
 use crate::catalog::partition::Bound;
-use crate::catalog::{Catalog, Table};
+use crate::catalog::{Catalog, Check, Table};
 
 impl Side<'_> {
     /// Whether a partition of this side may not fit the tables above it after the other side.
@@ -33,13 +33,12 @@ impl Side<'_> {
     /// Whether this side has added a partition below a table to which other rows belong after the
     /// other side. Neither has then validated that partition.
     fn has_unvalidated_partition(&self, other: &Side<'_>) -> bool {
-        let revision =
-            |catalog: &Catalog, parent: Oid| Some(catalog.table(parent)?.partition_key.as_ref()?.revision);
         let has_other_rows = |old: &Table| {
             let default_of = old.parent().filter(|_| old.bound() == Some(&Bound::Default));
             (other.catalog.table(old.oid)).is_none_or(|new| new.partition_of != old.partition_of)
                 || default_of
-                    .is_some_and(|parent| revision(self.base, parent) != revision(other.catalog, parent))
+                    .and_then(|parent| self.base.table(parent))
+                    .is_some_and(|parent| parent.has_other_partitions_in(other.catalog))
         };
         let tables = self.stored().filter_map(|(_, new)| new.as_table());
         let mut added = tables.filter(|new| self.base.table(new.oid).and_then(Table::parent) != new.parent());
@@ -54,9 +53,13 @@ impl Side<'_> {
 
 /// Whether one version of a table has a CHECK or NOT NULL constraint that another lacks.
 fn has_further_rule(table: &Table, other: &Table) -> bool {
+    let implies = |known: &Check, check: &Check| {
+        (&known.name, &known.condition) == (&check.name, &check.condition)
+            && (!known.is_unchecked || check.is_unchecked)
+    };
     let mut required = table.columns.iter().filter(|column| column.not_null);
     required.any(|column| other.column(column.id).is_some_and(|known| !known.not_null))
-        || (table.checks.iter()).any(|check| other.checks.iter().all(|known| known.name != check.name))
+        || (table.checks.iter()).any(|check| !other.checks.iter().any(|known| implies(known, check)))
 }
 
 /// The parent and the partitions of a table. A catalog that has only some tables of a tree would

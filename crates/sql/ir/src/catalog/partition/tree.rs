@@ -14,6 +14,14 @@ impl Table {
     pub fn bound(&self) -> Option<&Bound> {
         self.partition_of.as_ref().map(|of| &of.bound)
     }
+
+    /// Whether it has another revision of its partitions in a catalog that still has it.
+    pub fn has_other_partitions_in(&self, catalog: &Catalog) -> bool {
+        let revision = |table: &Self| table.partition_key.as_ref().map(|key| key.revision);
+        catalog
+            .table(self.oid)
+            .is_some_and(|other| revision(other) != revision(self))
+    }
 }
 
 impl Catalog {

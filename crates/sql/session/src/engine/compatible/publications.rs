@@ -73,13 +73,14 @@ fn has_changed_tree(table: &Table, earlier: &Catalog, latest: &Catalog, own: &Ca
     let is_truncated = latest
         .table(table.oid)
         .is_some_and(|shared| shared.storage != table.storage);
-    own.ancestors(table)
-        .any(|above| !earlier.publishes_like(latest, above))
-        && (is_truncated
-            || own
-                .ancestors(table)
-                .map(place)
-                .ne(latest.ancestors(table).map(place)))
+    let is_republished = |table: &Table| !earlier.publishes_like(latest, table);
+    let has_moved = || {
+        own.ancestors(table)
+            .map(place)
+            .ne(latest.ancestors(table).map(place))
+    };
+    own.ancestors(table).any(is_republished) && (is_truncated || has_moved())
+        || is_truncated && table.parent().is_some() && is_republished(table)
 }
 
 impl TransactionState {

@@ -34,7 +34,7 @@ const EACH: [&str; 5] = ["owner", "grantee", "reader", "writer", "stranger"];
 const TEAM: &str = "team";
 /// Values that the scripts store in tables, and name nowhere else.
 const SECRETS: [&str; 2] = ["hidden", "9000"];
-const SCRIPTS: [&str; 7] = [
+const SCRIPTS: [&str; 8] = [
     "statements.txt",
     "built_in.txt",
     "newest.txt",
@@ -42,6 +42,7 @@ const SCRIPTS: [&str; 7] = [
     "databases.txt",
     "views.txt",
     "settings.txt",
+    "partitions.txt",
 ];
 
 /// The sessions of a script.

@@ -304,6 +304,52 @@ async fn keys_change_their_form_only_with_the_cluster_version_and_a_reindex() {
     check_key_forms(&cluster).await;
 }
 
+/// Every kind of bound, and a partition with its parent's index, foreign key and trigger.
+const PARTITIONS: &str = "
+    CREATE TABLE region (name text PRIMARY KEY);
+    INSERT INTO region VALUES ('east'), ('west');
+    CREATE TABLE sale (region text REFERENCES region, day date, id int, PRIMARY KEY (region, day, id))
+        PARTITION BY LIST (region);
+    CREATE TRIGGER quiet BEFORE UPDATE ON sale FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
+    CREATE TABLE east PARTITION OF sale FOR VALUES IN ('east', NULL) PARTITION BY RANGE (day);
+    CREATE TABLE east_old PARTITION OF east FOR VALUES FROM (MINVALUE) TO ('2030-01-01');
+    CREATE TABLE east_new PARTITION OF east FOR VALUES FROM ('2030-01-01') TO (MAXVALUE);
+    CREATE TABLE rest PARTITION OF sale DEFAULT PARTITION BY HASH (id);
+    CREATE TABLE rest_0 PARTITION OF rest FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+    CREATE TABLE rest_1 PARTITION OF rest FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+    INSERT INTO sale VALUES
+        ('east', '2029-12-31', 1), ('east', '2030-01-01', 2), ('west', '2030-01-01', 1), ('west', '2030-01-01', 3);
+";
+
+#[tokio::test]
+async fn partitions_are_found_by_their_stored_bounds() {
+    if is_to_be_written("partitions") {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        rows(&cluster, PARTITIONS).await;
+        write_fixture("partitions", &cluster, Vec::new()).await;
+    }
+    let cluster = &load("partitions").await.0;
+    let found = "SELECT s.tableoid::regclass FROM sale t, LATERAL (
+        SELECT tableoid FROM sale WHERE (region, day, id) = (t.region, t.day, t.id) OFFSET 0) s ORDER BY 1";
+    assert_eq!(
+        rows(cluster, found).await,
+        ["east_old", "east_new", "rest_0", "rest_1"]
+    );
+    let duplicate = "INSERT INTO sale VALUES ('west', '2030-01-01', 3)";
+    assert_eq!(error_code(cluster, duplicate).await, "23505");
+    assert_eq!(error_code(cluster, "DELETE FROM region").await, "23503");
+    assert_eq!(error_code(cluster, "DROP TRIGGER quiet ON rest_0").await, "2BP01");
+}
+
+#[tokio::test]
+async fn partitions_need_their_cluster_version() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    cluster.relay.set_version(ClusterVersion::UNDO_LAYERS.0);
+    assert_eq!(error_code(&cluster, PARTITIONS).await, "0A000");
+    cluster.relay.set_version(ClusterVersion::PARTITIONS.0);
+    rows(&cluster, PARTITIONS).await;
+}
+
 #[tokio::test]
 async fn large_values_are_read_from_their_chunks() {
     // Two chunks, and a row that has only small values.

@@ -764,3 +764,46 @@ async fn a_schema_change_with_a_token_keeps_its_other_conflicts() {
         run(&mut there, "CREATE TABLE v (a int)").await;
     }
 }
+
+const ABOUT_ONE_PARTITION: &str = "
+    INSERT INTO spread VALUES (3, 0), (4, 0)
+    SELECT n FROM spread WHERE id = 3
+    SELECT sum(n) FROM spread WHERE id BETWEEN 2 AND 4
+    UPDATE spread SET n = n + 1 WHERE id = 3
+    UPDATE spread SET id = 5 WHERE id = 4
+    INSERT INTO pointer VALUES (3)
+    DELETE FROM pointer
+    DELETE FROM spread WHERE id IN (3, 5)
+    CREATE TABLE brief PARTITION OF logged FOR VALUES IN (-1)
+    ALTER TABLE logged DETACH PARTITION brief
+    ALTER TABLE logged ATTACH PARTITION brief FOR VALUES IN (-1)
+    TRUNCATE brief
+    DROP TABLE brief";
+
+#[tokio::test]
+async fn a_statement_about_one_partition_visits_no_other() {
+    let mut counts = Vec::new();
+    for partitions in [10, 80] {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        let session = &mut node(&cluster);
+        let mut schema = "
+            CREATE TABLE spread (id int PRIMARY KEY, n int) PARTITION BY RANGE (id);
+            CREATE TABLE logged (id int PRIMARY KEY) PARTITION BY LIST (id);
+            CREATE TABLE pointer (id int REFERENCES spread);"
+            .to_owned();
+        for n in 0..partitions {
+            schema += &format!(
+                "CREATE TABLE spread_{n} PARTITION OF spread FOR VALUES FROM ({n}) TO ({n} + 1);
+                CREATE TABLE logged_{n} PARTITION OF logged FOR VALUES IN ({n});"
+            );
+        }
+        run(session, &schema).await;
+        let mut visited = Vec::new();
+        // The first round leaves the statistics that planning waits for once.
+        for text in lines(ABOUT_ONE_PARTITION).chain(lines(ABOUT_ONE_PARTITION)) {
+            visited.push((text, visits(session, text).await));
+        }
+        counts.push(visited.split_off(visited.len() / 2));
+    }
+    assert_eq!(counts[0], counts[1]);
+}

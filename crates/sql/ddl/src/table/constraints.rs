@@ -68,13 +68,7 @@ impl Ddl<'_> {
         condition: &ast::Expr,
         is_no_inherit: bool,
     ) -> SqlResult<()> {
-        if is_no_inherit && table.is_partitioned() {
-            let what = format!(
-                "cannot add NO INHERIT constraint to partitioned table \"{}\"",
-                table.name
-            );
-            return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
-        }
+        check_inheritance(table, is_no_inherit)?;
         let condition = self.stored_check(condition, table)?;
         let parent = self.catalog.parent_of(table);
         let is_inherited =
@@ -163,5 +157,17 @@ pub(super) fn set_deferrable(
         ));
     };
     (key.is_deferrable, key.is_deferred) = (is_deferrable, is_deferred);
+    Ok(())
+}
+
+/// A check of a partitioned table can hold only through its partitions.
+pub(super) fn check_inheritance(table: &Table, is_no_inherit: bool) -> SqlResult<()> {
+    if is_no_inherit && table.is_partitioned() {
+        let what = format!(
+            "cannot add NO INHERIT constraint to partitioned table \"{}\"",
+            table.name
+        );
+        return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
+    }
     Ok(())
 }

@@ -8,6 +8,7 @@ use meridian_sql_parser::ast::{LikeOptions, QualifiedName, SequenceOption};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
+use super::constraints::check_inheritance;
 use super::find_column;
 use super::names::require_unused_constraint;
 use crate::Ddl;
@@ -204,6 +205,7 @@ impl Ddl<'_> {
     pub(super) async fn copy_checks(&mut self, table: &mut Table, source: &Template) -> SqlResult<()> {
         for check in &source.0.checks {
             require_unused_constraint(table, &check.name)?;
+            check_inheritance(table, check.is_no_inherit)?;
             let oid = self.oid().await?;
             table.checks.push(Check {
                 oid,

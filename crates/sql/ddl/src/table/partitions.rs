@@ -245,6 +245,16 @@ impl Ddl<'_> {
                 )),
             );
         }
+        let is_below =
+            |to: &Table| to.oid == table.oid || self.catalog.ancestors(to).any(|it| it.oid == table.oid);
+        if let Some(key) =
+            (parent.foreign_keys.iter()).find(|key| self.catalog.table(key.to).is_some_and(is_below))
+        {
+            return Err(SqlError::no_feature(format!(
+                "cannot attach table \"{}\" as a partition because it is referenced by foreign key \"{}\"",
+                table.name, key.name
+            )));
+        }
         let mut triggers = table.triggers.iter();
         if let Some(trigger) =
             triggers.find(|it| it.is_for_rows && (it.old_table.is_some() || it.new_table.is_some()))

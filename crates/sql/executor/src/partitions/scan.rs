@@ -159,7 +159,7 @@ impl ExecutionContext {
         Ok(())
     }
 
-    /// Merges inputs that each have this order. Of equal rows, those of an earlier input come first.
+    /// Merges inputs that each have this order. Equal rows come in the order of the inputs.
     async fn merge_sorted(
         &self,
         inputs: Vec<Rows<'_>>,

@@ -285,7 +285,7 @@ impl<'r> Writer<'r> {
         }
     }
 
-    /// Divides items among their leaves. If the order of writes can show, only neighbours share one.
+    /// Divides items among their leaves. If the order of writes shows, only neighbours share one.
     pub(super) fn batches<T>(&self, items: Vec<(Oid, T)>, keeps_order: bool) -> Vec<(Oid, Vec<T>)> {
         let keeps_order =
             keeps_order || self.triggers.is_some() || self.leaves().any(|leaf| leaf.triggers.is_some());

@@ -1,8 +1,8 @@
 //! Scans of partitioned tables.
 //!
 //! Such a scan is planned once, with the columns and indexes of the partitioned table. Each
-//! execution prunes the partitions, and derives a scan for those that remain. So a plan has the same
-//! size for any number of partitions.
+//! execution prunes the partitions, and derives a scan for those that remain. So a plan has the
+//! same size for any number of partitions.
 
 use super::{KeyMatch, SortKey};
 use crate::expr::Expr;

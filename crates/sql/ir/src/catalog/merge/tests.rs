@@ -100,6 +100,7 @@ fn create_view(catalog: &mut Catalog) {
 fn create_child(catalog: &mut Catalog) {
     let mut child = table(30_020, "child");
     child.foreign_keys.push(ForeignKey {
+        inherited_from: None,
         oid: Oid(30_022),
         name: "key".to_owned(),
         columns: vec![1],

@@ -44,7 +44,9 @@ impl ExecutionContext {
             watched,
             speculative,
         } = own;
-        if locks.is_empty() || plan.is_some_and(|plan| self.needs_no_grant(plan, locks, watched)) {
+        if locks.is_empty()
+            || plan.is_some_and(|plan| self.needs_no_grant(plan, locks, watched, &env.catalog))
+        {
             return Ok(false);
         }
         if !speculative.is_empty() {

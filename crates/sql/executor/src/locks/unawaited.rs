@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Event, keys};
+use meridian_sql_ir::catalog::{Catalog, Event, Table, keys};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::{Modify, Operation, Plan, WriteMode};
 use meridian_sql_types::Oid;
@@ -101,9 +101,24 @@ impl ExecutionContext {
     }
 
     /// Whether the statement with this plan can be answered before these locks are granted.
-    pub(super) fn needs_no_grant(&self, plan: &Plan, locks: &[Lock], watched: &[KeyRange]) -> bool {
-        let (held, insert) = (&self.transaction.held, blind_insert(plan));
-        let generated = insert.map(generated_indexes).unwrap_or_default();
+    pub(super) fn needs_no_grant(
+        &self,
+        plan: &Plan,
+        locks: &[Lock],
+        watched: &[KeyRange],
+        catalog: &Catalog,
+    ) -> bool {
+        let held = &self.transaction.held;
+        // The plan does not show the triggers and routines of partitions, but they freeze its view.
+        let insert =
+            blind_insert(plan).filter(|insert| !insert.table.is_partitioned() || self.frozen.get().is_none());
+        let generated = match insert {
+            Some(insert) if insert.table.is_partitioned() => locked_leaves(&insert.table, locks, catalog)
+                .flat_map(|leaf| generated_indexes(insert, leaf))
+                .collect(),
+            Some(insert) => generated_indexes(insert, &insert.table),
+            None => Vec::new(),
+        };
         let is_harmless = |Lock { key, mode }: &Lock| match keys::storage(&key.0).zip(keys::index_of(&key.0))
         {
             None if *mode == LockMode::RowExclusive => {
@@ -152,17 +167,29 @@ fn reads_nothing(plan: &Plan) -> bool {
     with_stack(|| reads_nothing(input))
 }
 
-/// The storage ids and index ids of the keys that contain a generated value.
-fn generated_indexes(insert: &Modify) -> Vec<(u32, u32)> {
-    let table = &insert.table;
-    let is_generated = |at: usize| {
-        table.columns.get(at).is_some_and(|column| column.is_hidden) || generates(&insert.input, at)
+/// The partitions of a table that have one of these locks.
+fn locked_leaves<'a>(
+    root: &'a Table,
+    locks: &[Lock],
+    catalog: &'a Catalog,
+) -> impl Iterator<Item = &'a Table> + use<'a> {
+    let storages = BTreeSet::from_iter(locks.iter().filter_map(|lock| keys::storage(&lock.key.0)));
+    let tables = storages
+        .into_iter()
+        .filter_map(|storage| catalog.table_stored_at(storage));
+    tables.filter(|table| catalog.is_below(table, root.oid))
+}
+
+/// The storage ids and index ids of the keys that contain a generated value. `table`: that of the
+/// statement, or a partition of it.
+fn generated_indexes(insert: &Modify, table: &Table) -> Vec<(u32, u32)> {
+    let is_generated = |id: u32| {
+        table.column(id).is_some_and(|column| column.is_hidden)
+            || (insert.table.position_like(table, id)).is_some_and(|at| generates(&insert.input, at))
     };
     let indexes = table.indexes.iter().filter(|index| {
-        let plain = index.columns.iter().filter(|part| part.expression.is_none());
-        plain
-            .filter_map(|part| table.position(part.column))
-            .any(is_generated)
+        let mut plain = index.columns.iter().filter(|part| part.expression.is_none());
+        plain.any(|part| is_generated(part.column))
     });
     indexes.map(|index| (table.storage, index.id)).collect()
 }

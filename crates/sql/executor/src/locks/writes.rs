@@ -688,7 +688,7 @@ impl ExecutionContext {
             return Ok(());
         }
         self.add_sequence_locks(&mut locks, &env.catalog);
-        let is_awaited = plan.is_none_or(|plan| !self.needs_no_grant(plan, &locks, &watched));
+        let is_awaited = plan.is_none_or(|plan| !self.needs_no_grant(plan, &locks, &watched, &env.catalog));
         let _shown = env.context.backend.show_wait(wait_event(&locks));
         if is_awaited && !speculative.is_empty() {
             return Box::pin(self.take_speculative(&speculative, locks, watched, waiting)).await;

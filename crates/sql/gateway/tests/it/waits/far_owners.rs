@@ -242,3 +242,28 @@ async fn lock_timeout_does_not_count_the_round_trip() {
         a: ROLLBACK";
     run(script).await;
 }
+
+#[tokio::test]
+async fn an_insert_into_partitions_awaits_no_more_than_one_into_a_table() {
+    let script = "
+        b: CREATE TABLE log (k int, id serial, PRIMARY KEY (id, k)) PARTITION BY LIST (k)
+        b: CREATE TABLE rest (id int NOT NULL, k int NOT NULL); ALTER TABLE log ATTACH PARTITION rest DEFAULT
+        a: BEGIN; INSERT INTO log VALUES (0, 1)
+        b: BEGIN; INSERT INTO log VALUES (0) RETURNING id => 1
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT => waits
+        a: COMMIT
+        b resumes => error 23505
+        a: BEGIN; CREATE TABLE five PARTITION OF log FOR VALUES IN (5)
+        b: BEGIN; INSERT INTO log VALUES (5)
+        b: COMMIT => waits
+        a: COMMIT
+        b resumes
+        a: SELECT tableoid::regclass FROM log WHERE k + 0 = 5 => five
+        b: CREATE UNIQUE INDEX ON five (k)
+        a: BEGIN; DELETE FROM five
+        b: BEGIN; INSERT INTO log VALUES (5) => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT";
+    run(script).await;
+}

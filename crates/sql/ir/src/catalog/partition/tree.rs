@@ -35,6 +35,11 @@ impl Catalog {
         std::iter::successors(self.parent_of(table), |table| self.parent_of(table))
     }
 
+    /// Whether a table is a partition of another, at any level.
+    pub fn is_below(&self, table: &Table, ancestor: Oid) -> bool {
+        self.ancestors(table).any(|above| above.oid == ancestor)
+    }
+
     /// The partitions of a table, in the order of their bounds. The default one is the last.
     pub fn partitions(&self, parent: Oid) -> Vec<&Table> {
         self.partitions_between(parent, Vec::new(), vec![DEFAULT])

@@ -39,8 +39,11 @@ impl ConstraintModes {
         let lineage = std::iter::successors(own, |(table, constraint)| {
             Some((catalog.parent_of(table)?, table.inherited_from(*constraint)?))
         });
-        let latest = lineage.max_by_key(|(_, constraint)| self.named.get(constraint));
-        latest.is_some_and(|(table, constraint)| self.is_deferred(table, constraint))
+        let named = lineage.filter(|(_, constraint)| self.named.contains_key(constraint));
+        let latest = named.max_by_key(|(_, constraint)| self.named.get(constraint));
+        latest
+            .or(own)
+            .is_some_and(|(table, constraint)| self.is_deferred(table, constraint))
     }
 
     /// Whether a constraint is deferred at present.

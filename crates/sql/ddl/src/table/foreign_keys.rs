@@ -31,6 +31,13 @@ impl Ddl<'_> {
             on_delete_columns,
         } = written;
         let parent = self.referenced_table(table, parent)?;
+        if self.catalog.is_below(&parent, table.oid) {
+            let what = format!(
+                "table \"{}\" cannot refer to its own partition \"{}\"",
+                table.name, parent.name
+            );
+            return Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Refer to the partitioned table."));
+        }
         self.check_persistence(table, &parent)?;
         let columns = column_ids(table, columns)?;
         let key = ForeignKey {

@@ -232,12 +232,7 @@ impl Ddl<'_> {
         if table.of_type.is_some() {
             return Err(SqlError::wrong_object("cannot attach a typed table as partition"));
         }
-        if self
-            .catalog
-            .ancestors(parent)
-            .chain([parent])
-            .any(|above| above.oid == table.oid)
-        {
+        if parent.oid == table.oid || self.catalog.is_below(parent, table.oid) {
             return Err(
                 SqlError::new(state::DUPLICATE_TABLE, "circular inheritance not allowed").detail(format!(
                     "\"{}\" is already a child of \"{}\".",
@@ -245,8 +240,7 @@ impl Ddl<'_> {
                 )),
             );
         }
-        let is_below =
-            |to: &Table| to.oid == table.oid || self.catalog.ancestors(to).any(|it| it.oid == table.oid);
+        let is_below = |to: &Table| to.oid == table.oid || self.catalog.is_below(to, table.oid);
         if let Some(key) =
             (parent.foreign_keys.iter()).find(|key| self.catalog.table(key.to).is_some_and(is_below))
         {
@@ -297,7 +291,11 @@ impl Ddl<'_> {
         }
         self.refuse_pending_checks(&old, "ALTER TABLE")?;
         // The deferred check of a deleted row would search only the remaining partitions.
-        for key in old.foreign_keys.iter().filter(|key| key.inherited_from.is_some()) {
+        for key in old
+            .foreign_keys
+            .iter()
+            .filter(|key| key.is_deferrable && key.inherited_from.is_some())
+        {
             self.refuse_pending_checks(&self.current_table(key.to)?, "ALTER TABLE")?;
         }
         let copies = old

@@ -21,6 +21,7 @@ const SCHEMA: &str = "
     CREATE DOMAIN d AS int CHECK (VALUE > 0); CREATE TYPE c AS (x d); CREATE TABLE w (x d);
     CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
     CREATE TRIGGER g BEFORE UPDATE OF t ON other.t FOR EACH ROW EXECUTE FUNCTION f();
+    CREATE TABLE whole (k int PRIMARY KEY) PARTITION BY LIST (k); CREATE TABLE part PARTITION OF whole DEFAULT;
     INSERT INTO t (tags) VALUES ('{}'); ANALYZE t";
 
 async fn connect() -> (Server, Client) {

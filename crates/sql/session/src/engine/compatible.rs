@@ -330,7 +330,7 @@ fn writes_below(uses: &[TableUse], catalog: &Catalog, table: &Table) -> TableWri
     let mut writes = TableWrites::default();
     for used in uses {
         if let Some(leaf) = catalog.table_stored_at(used.lock.storage)
-            && catalog.ancestors(leaf).any(|above| above.oid == table.oid)
+            && catalog.is_below(leaf, table.oid)
         {
             writes.include(used.writes, leaf.owner == table.owner);
         }

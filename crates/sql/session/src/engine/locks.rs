@@ -311,7 +311,7 @@ impl TransactionState {
             .into_iter()
             .filter(|storage| !self.workspace.has_written_version(*storage))
             .filter_map(|storage| self.before.table_stored_at(storage))
-            .filter(|locked| self.before.ancestors(locked).any(|above| above.oid == table.oid))
+            .filter(|locked| self.before.is_below(locked, table.oid))
             .collect()
     }
 

@@ -278,11 +278,12 @@ impl EngineSession {
         let may_be_old = |open: &&TransactionState| {
             open.concurrency == Concurrency::Optimistic && !self.block.is_autocommit()
         };
-        if let Some(name) = names.and_then(|names| names.table.as_ref())
+        if let Some((schema, name)) = names.and_then(|names| names.schema.as_ref().zip(names.table.as_ref()))
             && let Some(open) = self.open.as_ref().filter(may_be_old)
             && let Ok((latest, _)) = self.engine.latest_catalog(&open.before).await
             && (open.before.differing_tables(&latest))
-                .any(|old| old.name == *name && old.has_other_partitions_in(&latest))
+                .filter(|old| old.name == *name && open.before.schema_name(old.schema) == schema)
+                .any(|old| old.has_other_partitions_in(&latest))
         {
             return Refusal::Outdated.error().detail(format!(
                 "Another transaction has changed the partitions of \"{name}\"."

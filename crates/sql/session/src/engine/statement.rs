@@ -366,12 +366,7 @@ impl EngineSession {
         if let Some(restart) = restart {
             return Ok(restart);
         }
-        let mut outcome = match result {
-            Err(error) if error.code == state::CHECK_VIOLATION => {
-                return Err(Box::pin(self.blame_old_partitions(error)).await);
-            }
-            result => result?,
-        };
+        let mut outcome = result?;
         let may_restart = |open: &TransactionState| open.log.is_complete();
         if self.block.is_autocommit() && plan.properties.writes && self.open.as_ref().is_some_and(may_restart)
         {

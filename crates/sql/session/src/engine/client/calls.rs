@@ -48,6 +48,9 @@ impl EngineSession {
         // A result may be wrong if some function has dropped the error of an interruption.
         let result = match (result, interrupt::repeat_failure()) {
             (Err(error), Err(cause)) if error.code == cause.code => Err(error),
+            (Err(error), Ok(())) if error.code == state::CHECK_VIOLATION => {
+                Err(Box::pin(self.blame_old_partitions(error)).await)
+            }
             (result, repeated) => repeated.and(result),
         };
         // Before the end of the transaction undoes SET LOCAL.

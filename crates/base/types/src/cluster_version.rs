@@ -60,8 +60,10 @@ impl ClusterVersion {
     pub const UNDO_LAYERS: Self = Self(18);
     /// SQL nodes know partitioned tables.
     pub const PARTITIONS: Self = Self(19);
+    /// A range can be any set of keys, and mirrors take weak table locks.
+    pub const KEY_SETS: Self = Self(20);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::PARTITIONS;
+    pub const SUPPORTED: Self = Self::KEY_SETS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

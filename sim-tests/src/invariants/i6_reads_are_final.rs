@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_types::{Key, KeyRange, Lsn, RangeId, StreamId, Timestamp};
+use meridian_types::{Key, KeyRange, KeySet, Lsn, RangeId, Span, StreamId, Timestamp};
 
 use super::{Log, Violation};
 use crate::events::{Decided, Event, Seconds};
@@ -140,15 +140,19 @@ fn open_from(log: &Log<'_>, node: &Node<'_>, at: Timestamp, keys: &KeyRange) -> 
         .ranges
         .iter()
         .filter(|(range, _)| node.is_closed(**range, at, keys));
-    let mut closed: Vec<&KeyRange> = closed.map(|(_, (_, keys))| *keys).collect();
-    closed.sort_by(|one, other| one.start.cmp(&other.start));
-    let mut from = keys.start.clone();
-    for range in closed {
-        if range.contains(from.as_ref()) {
-            from = range.end.clone()?;
-        }
+    let closed = closed.map(|(_, (_, set))| *set);
+    if closed.clone().any(|set| set.includes(keys)) {
+        return None;
     }
-    keys.end.as_ref().is_none_or(|end| from < *end).then_some(from)
+    let open = closed.fold(KeySet::from(keys.clone()), |open, set| open.difference(set));
+    // What is left of a single key may be the stripes in which it is not.
+    let is_open = |span: &&Span| {
+        span.keys.end != Some(span.keys.start.successor()) || span.stripes.contains(span.keys.start.as_ref())
+    };
+    open.spans()
+        .iter()
+        .find(is_open)
+        .map(|span| span.keys.start.clone())
 }
 
 /// The event in which the reading node applies the entry after all.

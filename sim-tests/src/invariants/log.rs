@@ -10,7 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, StreamOrigin, Timestamp};
+use meridian_types::{
+    Key, KeyRange, KeySet, Lsn, Position, RangeId, RangeMap, StreamId, StreamOrigin, Timestamp,
+};
 
 use super::Violation;
 use super::stream_log::{DiskState, StreamLog};
@@ -25,7 +27,7 @@ pub struct Log<'a> {
     /// All range maps by version: the first, and those committed in the stream `meta`.
     pub maps: BTreeMap<u64, &'a RangeMap>,
     /// All ranges that ever existed. The keys and stream of a range never change.
-    pub ranges: BTreeMap<RangeId, (StreamId, &'a KeyRange)>,
+    pub ranges: BTreeMap<RangeId, (StreamId, &'a KeySet)>,
     /// The keys of replicas, by their names. One that is absent holds all keys.
     pub held: BTreeMap<String, KeyRange>,
     /// The names of all storage nodes.
@@ -82,7 +84,7 @@ impl<'a> Log<'a> {
         }
         let ranges = log.maps.values().flat_map(|map| &map.entries);
         log.ranges = ranges
-            .map(|range| (range.id, (range.stream, &range.keys)))
+            .map(|range| (range.id, (range.stream, &range.set)))
             .collect();
         let placed = log
             .maps

@@ -56,7 +56,9 @@ fn commits<'a>(log: &Log<'a>) -> Commits<'a> {
     let mut commits: Commits<'_> = BTreeMap::new();
     for (index, decided) in log.committed() {
         for (range, (ordered_by, keys)) in &log.ranges {
-            if decided.stream == *ordered_by || decided.writes_in(keys) {
+            let is_written = decided.written.iter().any(|key| keys.contains(key.as_ref()))
+                || decided.deleted.iter().any(|span| keys.overlaps(span));
+            if decided.stream == *ordered_by || is_written {
                 let streams = commits.entry(*range).or_default();
                 let stream = streams.entry(decided.stream).or_default();
                 stream.insert(decided.commit, (index, decided));

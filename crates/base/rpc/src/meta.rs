@@ -3,12 +3,13 @@
 mod follower;
 mod logged;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_types::{
-    Adjudicators, Balance, ClusterVersion, Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry,
-    Reshape, Reshaping, RetiredStream, StreamEnd, StreamId, StreamOrigin, Timestamp, TxnId,
+    Adjudicators, Balance, ClusterVersion, Key, KeyRange, KeySet, Lsn, NodeName, RangeId, RangeMap,
+    RangeMapEntry, Reshape, Reshaping, RetiredStream, Span, StreamEnd, StreamId, StreamOrigin, Stripes,
+    Timestamp, TxnId,
 };
 use prost::Message;
 
@@ -16,7 +17,7 @@ use crate::convert::{names_to_wire, range_from_bytes, txn_id};
 use crate::error::{KvError, KvResult};
 use crate::internal::{
     AdjudicatorNode, Adjudicators as ProtoAdjudicators, MapDrained, MapOrigin, MapPosition, MapRange,
-    MapRecord, MapReshape, MapRetired, MapSealed,
+    MapRecord, MapReshape, MapRetired, MapSealed, MapSpan, RegionKeys,
 };
 use crate::v1::BalancerNote;
 
@@ -41,6 +42,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
         last: retired.last.0,
         start: retired.keys.start.0.clone(),
         end: end_to_wire(&retired.keys),
+        spans: scattered_to_wire(&retired.set),
         floor: retired.floor.0,
     });
     let origins = origins.iter().map(|(stream, origin)| MapOrigin {
@@ -87,6 +89,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
             .collect(),
         balancer_borders: map.balance.borders.iter().map(|key| key.0.clone()).collect(),
         balancer_log: balancer_log(map),
+        regions: regions_to_wire(&map.balance.regions),
         members: map.members.stored().map(Into::into),
         journal: crate::groups::to_wire(&map.journal),
     };
@@ -106,9 +109,11 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
     let record = MapRecord::decode(payload.strip_prefix(VERSIONED).unwrap_or(payload))
         .map_err(|error| KvError::invalid(format!("a range map cannot be read: {error}")))?;
     let retired = record.retired.into_iter().map(|retired| {
+        let set = keys_from_wire(retired.start, retired.end, retired.spans);
         let stream = RetiredStream {
             range: RangeId(retired.range),
-            keys: range_from_bytes(retired.start, retired.end),
+            keys: set.bounds(),
+            set,
             candidates: retired.candidates.into_iter().map(NodeName).collect(),
             last: Lsn(retired.last),
             floor: Timestamp(retired.floor),
@@ -159,6 +164,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
             .collect(),
         balance: Balance {
             pinned,
+            regions: regions_from_wire(record.regions),
             borders: record.balancer_borders.into_iter().map(Key).collect(),
             log: record
                 .balancer_log
@@ -167,7 +173,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
                 .collect(),
         },
     };
-    if is_whole(&map) {
+    if map.is_whole() {
         Ok(map)
     } else {
         Err(KvError::invalid(format!(
@@ -218,16 +224,55 @@ fn txns(ids: &[Bytes]) -> KvResult<BTreeSet<TxnId>> {
     ids.iter().map(|id| txn_id(id)).collect()
 }
 
-/// Whether each key is in exactly one range.
-fn is_whole(map: &RangeMap) -> bool {
-    let mut next = Some(Key::default());
-    for entry in &map.entries {
-        if next.as_ref() != Some(&entry.keys.start) {
-            return false;
-        }
-        next.clone_from(&entry.keys.end);
+/// Encodes a set of keys.
+pub fn set_to_wire(set: &KeySet) -> Vec<MapSpan> {
+    let to_wire = |span: &Span| MapSpan {
+        start: span.keys.start.0.clone(),
+        end: end_to_wire(&span.keys),
+        lacked_stripes: !span.stripes.0,
+    };
+    set.spans().iter().map(to_wire).collect()
+}
+
+/// The inverse of [`set_to_wire`].
+pub fn set_from_wire(spans: Vec<MapSpan>) -> KeySet {
+    let from_wire = |span: MapSpan| Span {
+        keys: range_from_bytes(span.start, span.end),
+        stripes: Stripes(!span.lacked_stripes),
+    };
+    spans.into_iter().map(from_wire).collect()
+}
+
+/// Encodes the keys that are pinned to each region.
+pub fn regions_to_wire(regions: &BTreeMap<String, KeySet>) -> Vec<RegionKeys> {
+    let to_wire = |(region, keys): (&String, &KeySet)| RegionKeys {
+        region: region.clone(),
+        keys: set_to_wire(keys),
+    };
+    regions.iter().map(to_wire).collect()
+}
+
+/// The inverse of [`regions_to_wire`].
+pub fn regions_from_wire(regions: Vec<RegionKeys>) -> BTreeMap<String, KeySet> {
+    let regions = regions.into_iter();
+    regions
+        .map(|pins| (pins.region, set_from_wire(pins.keys)))
+        .collect()
+}
+
+/// The bounds describe a contiguous range, so older programs read maps that have no other.
+fn scattered_to_wire(set: &KeySet) -> Vec<MapSpan> {
+    match set.as_contiguous() {
+        Some(_) => Vec::new(),
+        None => set_to_wire(set),
     }
-    next.is_none()
+}
+
+fn keys_from_wire(start: Bytes, end: Bytes, scattered: Vec<MapSpan>) -> KeySet {
+    match scattered.is_empty() {
+        true => range_from_bytes(start, end).into(),
+        false => set_from_wire(scattered),
+    }
 }
 
 fn end_to_wire(keys: &KeyRange) -> Bytes {
@@ -240,17 +285,15 @@ fn range_to_wire(entry: &RangeMapEntry) -> MapRange {
         stream: entry.stream.0,
         start: entry.keys.start.0.clone(),
         end: end_to_wire(&entry.keys),
+        spans: scattered_to_wire(&entry.set),
         candidates: names_to_wire(&entry.candidates),
     }
 }
 
 fn range_from_wire(range: MapRange) -> RangeMapEntry {
-    RangeMapEntry {
-        id: RangeId(range.range),
-        keys: range_from_bytes(range.start, range.end),
-        stream: StreamId(range.stream),
-        candidates: range.candidates.into_iter().map(NodeName).collect(),
-    }
+    let keys = keys_from_wire(range.start, range.end, range.spans);
+    let candidates = range.candidates.into_iter().map(NodeName).collect();
+    RangeMapEntry::new(RangeId(range.range), keys, StreamId(range.stream), candidates)
 }
 
 #[cfg(test)]

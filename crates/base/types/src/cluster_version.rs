@@ -62,6 +62,12 @@ impl ClusterVersion {
     pub const PARTITIONS: Self = Self(19);
     /// A range can be any set of keys, and mirrors take weak table locks.
     pub const KEY_SETS: Self = Self(20);
+    /// Shards merge, and a replica is restored from several that each hold a part of its keys.
+    pub const SHARD_MERGES: Self = Self(20);
+    /// SQL nodes pin databases and tables to regions.
+    pub const PINNED_REGIONS: Self = Self(20);
+    /// Participants repeat additions, and a home need not be written.
+    pub const HARMLESS_SPLITS: Self = Self(20);
     /// The highest version that this program supports.
     pub const SUPPORTED: Self = Self::KEY_SETS;
 

@@ -10,6 +10,7 @@ mod cluster_version;
 mod id;
 mod journal_groups;
 mod key;
+mod key_set;
 pub mod limits;
 mod lock;
 mod members;
@@ -31,6 +32,7 @@ pub use id::{
 };
 pub use journal_groups::{GroupChange, JournalGroups, StreamGroup, StreamMove};
 pub use key::{Key, KeyRange, LEASES_PREFIX, Write};
+pub use key_set::{KeySet, Span, Stripes};
 pub use lock::{
     Grant, LOCK_CERTAIN_FOR, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome,
     LockRequest, LockWait, LockWaiting, LockerId,
@@ -42,8 +44,8 @@ pub use members::{
 pub use packed_locks::{KeyPage, LockList, MAX_PACKED_BYTES, PackedLocks};
 pub use program::{Program, StartProgram};
 pub use range_map::{
-    Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,
-    Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,
+    Adjudicators, Balance, ChangeRefused, Destination, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance,
+    Reshape, Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,
 };
 pub use role::Role;
 pub use row_lookup::{FoundRow, RowKeys, RowLookup};

@@ -167,6 +167,9 @@ pub enum Rule {
     /// A storage node joins a cluster of shards without a replica (broken: with one of all keys,
     /// which no other can fill).
     EmptyJoin,
+    /// R34: a replica that is restored from several others adds to each checkpoint the entries up
+    /// to the latest of their positions.
+    MergedPositions,
     /// A storage node caches only the newest version of a key (broken: the newest at a start,
     /// whatever was applied meanwhile).
     CacheNewest,
@@ -184,6 +187,10 @@ pub enum Rule {
     TableVersion,
     /// R36: the ranges that mirror a key vote on every write of it.
     MirroredWrites,
+    /// R36: a lock that conflicts with weak table locks waits for their holders at all mirrors.
+    MirroredLocks,
+    /// R42: a span of several keys goes to the ranges of all stripes.
+    StripedSpans,
     /// SQL: a transaction that is replayed after a conflict commits only if every result is what
     /// the client has received.
     SameResults,
@@ -254,6 +261,16 @@ pub enum Rule {
     AdditionBounds,
     /// R26: the other reads of a transaction are checked if its addition is repeated.
     AdditionReads,
+    /// R26: the home journals the values that its participants have computed.
+    VotedValues,
+    /// R26: a vote leaves only when the writes on which its values build are committed.
+    VotedBasis,
+    /// R26: no addition is repeated if a participant has found one of the other reads changed.
+    VotedReads,
+    /// R26: a participant protects the other reads until it knows the outcome.
+    GuardedReads,
+    /// R22: only a transaction without copies may have a home that it does not write.
+    CheckedHome,
     /// SQL: each statement of READ COMMITTED takes a new snapshot.
     StatementSnapshot,
     /// SQL: a deletion or a change of a referenced key writes the guard key of its row.
@@ -378,7 +395,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 167] = [
+    pub const ALL: [Self; 175] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -446,6 +463,7 @@ impl Rule {
         Self::LostRegion,
         Self::Successors,
         Self::EmptyJoin,
+        Self::MergedPositions,
         Self::CacheNewest,
         Self::InFlight,
         Self::BlindPromise,
@@ -453,6 +471,8 @@ impl Rule {
         Self::WholeIngestion,
         Self::TableVersion,
         Self::MirroredWrites,
+        Self::MirroredLocks,
+        Self::StripedSpans,
         Self::SameResults,
         Self::RowsFirst,
         Self::BackfillSuspects,
@@ -486,6 +506,11 @@ impl Rule {
         Self::AdditionLatest,
         Self::AdditionBounds,
         Self::AdditionReads,
+        Self::VotedValues,
+        Self::VotedBasis,
+        Self::VotedReads,
+        Self::GuardedReads,
+        Self::CheckedHome,
         Self::StatementSnapshot,
         Self::GuardKey,
         Self::SharedMarker,
@@ -618,6 +643,7 @@ impl Rule {
             Self::LostRegion => "lost-region",
             Self::Successors => "successors",
             Self::EmptyJoin => "empty-join",
+            Self::MergedPositions => "merged-positions",
             Self::CacheNewest => "cache-newest",
             Self::InFlight => "in-flight",
             Self::BlindPromise => "blind-promise",
@@ -625,6 +651,8 @@ impl Rule {
             Self::AtomicApply => "atomic-apply",
             Self::TableVersion => "table-version",
             Self::MirroredWrites => "mirrored-writes",
+            Self::MirroredLocks => "mirrored-locks",
+            Self::StripedSpans => "striped-spans",
             Self::SameResults => "same-results",
             Self::RowsFirst => "rows-first",
             Self::BackfillSuspects => "backfill-suspects",
@@ -658,6 +686,11 @@ impl Rule {
             Self::AdditionLatest => "addition-latest",
             Self::AdditionBounds => "addition-bounds",
             Self::AdditionReads => "addition-reads",
+            Self::VotedValues => "voted-values",
+            Self::VotedBasis => "voted-basis",
+            Self::VotedReads => "voted-reads",
+            Self::GuardedReads => "guarded-reads",
+            Self::CheckedHome => "checked-home",
             Self::StatementSnapshot => "statement-snapshot",
             Self::GuardKey => "guard-key",
             Self::SharedMarker => "shared-marker",

@@ -200,7 +200,10 @@ mod tests {
         for (start, end) in [("15", "a"), ("0", "15")] {
             let range = KeyRange::new(Key::from(start), Key::from(end));
             for (mode, page) in packed.pages() {
-                if let Some(part) = KeyPage::decode(&page.encode()).unwrap().within(&range) {
+                if let Some(part) = KeyPage::decode(&page.encode())
+                    .unwrap()
+                    .within(&range.clone().into())
+                {
                     joined.adopt(mode, part);
                 }
             }

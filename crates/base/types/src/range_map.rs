@@ -11,25 +11,40 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use balance::{Balance, Rebalance};
 pub use changes::{
-    ChangeRefused, MAX_CARRIED_BARS, Reshape, Reshaping, RetiredStream, StreamEnd, StreamOrigin,
+    ChangeRefused, Destination, MAX_CARRIED_BARS, Reshape, Reshaping, RetiredStream, StreamEnd, StreamOrigin,
 };
 pub use members::Adjudicators;
 
-use crate::{ClusterVersion, JournalGroups, Key, KeyRange, Members, NodeName, RangeId, StreamId};
+use crate::{ClusterVersion, JournalGroups, Key, KeyRange, KeySet, Members, NodeName, RangeId, StreamId};
 
 /// One range of the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeMapEntry {
     /// The range's name.
     pub id: RangeId,
-    /// Its keys.
+    /// The bounds of `set`. Other ranges may have keys between them.
     pub keys: KeyRange,
+    /// Its keys. They are contiguous below [`ClusterVersion::KEY_SETS`].
+    pub set: KeySet,
     /// The stream that orders them.
     pub stream: StreamId,
     /// Adjudicators that may own it, the preferred one first. This is a hint: the last one to fence
     /// owns the range. While a region is drained, adjudicators of other regions come first: see
     /// [`RangeMap::candidates`].
     pub candidates: Vec<NodeName>,
+}
+
+impl RangeMapEntry {
+    /// The range with these keys.
+    pub fn new(id: RangeId, set: KeySet, stream: StreamId, candidates: Vec<NodeName>) -> Self {
+        Self {
+            id,
+            keys: set.bounds(),
+            set,
+            stream,
+            candidates,
+        }
+    }
 }
 
 /// The range map says which stream orders which keys. An old map costs a redirect, never
@@ -39,7 +54,7 @@ pub struct RangeMapEntry {
 pub struct RangeMap {
     /// Rises with every change, except one of `cluster_version`.
     pub version: u64,
-    /// Ordered by key, without gaps or overlaps.
+    /// Ordered by their lower bounds. Each key is in exactly one.
     pub entries: Vec<RangeMapEntry>,
     /// Splits and merges: those under way, and what past ones have left behind.
     pub reshaping: Reshaping,
@@ -76,14 +91,10 @@ impl RangeMap {
         let entries = (1..)
             .zip(keys)
             .enumerate()
-            .map(|(index, (number, (start, end)))| RangeMapEntry {
-                id: RangeId(number),
-                keys: KeyRange {
-                    start: start.clone(),
-                    end,
-                },
-                stream: StreamId(number),
-                candidates: candidates(index),
+            .map(|(index, (number, (start, end)))| {
+                let start = start.clone();
+                let keys = KeyRange { start, end }.into();
+                RangeMapEntry::new(RangeId(number), keys, StreamId(number), candidates(index))
             });
         Self {
             version: Self::CONFIGURED,
@@ -113,16 +124,40 @@ impl RangeMap {
             .entries
             .partition_point(|entry| entry.keys.start.0.is_empty() || entry.keys.start.0[..] <= *key);
         self.entries[..after]
-            .last()
-            .filter(|entry| entry.keys.contains(key))
+            .iter()
+            .rfind(|entry| entry.set.contains(key))
     }
 
-    /// The ranges that share a key with `keys`, in order.
+    /// The ranges that may have one of these keys, in order.
     pub fn overlapping<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a RangeMapEntry> {
-        let before = |entry: &RangeMapEntry| entry.keys.end.as_ref().is_some_and(|end| *end <= keys.start);
-        let first = self.entries.partition_point(before);
-        let from_first = self.entries.iter().skip(first);
-        from_first.take_while(move |entry| entry.keys.overlaps(keys))
+        let begins_in_time =
+            |entry: &&RangeMapEntry| keys.end.as_ref().is_none_or(|end| entry.keys.start < *end);
+        let entries = self.entries.iter().take_while(begins_in_time);
+        entries.filter(move |entry| entry.set.overlaps(keys))
+    }
+
+    /// All keys in order, cut wherever a span of a range begins.
+    pub fn segments(&self) -> Vec<KeyRange> {
+        let spans = self.entries.iter().flat_map(|entry| entry.set.spans());
+        let starts: BTreeSet<&Key> = spans.map(|span| &span.keys.start).collect();
+        let ends = starts.iter().skip(1).copied().map(Some).chain([None]);
+        let segment = |(start, end): (&&Key, Option<&Key>)| KeyRange {
+            start: (*start).clone(),
+            end: end.cloned(),
+        };
+        starts.iter().zip(ends).map(segment).collect()
+    }
+
+    /// Whether the ranges are in order, and each key is in exactly one.
+    pub fn is_whole(&self) -> bool {
+        let mut rest = KeySet::all();
+        for entry in &self.entries {
+            if entry.set.is_empty() || !entry.set.difference(&rest).is_empty() {
+                return false;
+            }
+            rest = rest.difference(&entry.set);
+        }
+        rest.is_empty() && self.entries.is_sorted_by_key(|entry| &entry.keys.start)
     }
 
     /// The range that a stream orders.
@@ -145,7 +180,13 @@ impl RangeMap {
         self.reshaping.retired.contains_key(&stream)
     }
 
-    /// The keys that the stream orders, or ordered before it was retired.
+    /// The keys that the stream orders. For a retired one, at least those that it ordered.
+    pub fn key_set(&self, stream: StreamId) -> Option<&KeySet> {
+        let retired = || Some(&self.reshaping.retired.get(&stream)?.set);
+        self.by_stream(stream).map(|entry| &entry.set).or_else(retired)
+    }
+
+    /// The bounds of [`Self::key_set`].
     pub fn keys(&self, stream: StreamId) -> Option<&KeyRange> {
         let retired = || self.reshaping.retired.get(&stream);
         self.by_stream(stream)
@@ -214,7 +255,7 @@ mod tests {
             assert_eq!(map.overlapping(&KeyRange::point(key.into())).count(), 1);
         }
         assert_eq!(map.overlapping(&KeyRange::all()).count(), 3);
-        assert_eq!(RangeMap::single(vec![]).entries[0].keys, KeyRange::all());
+        assert_eq!(RangeMap::single(vec![]).entries[0].set, KeySet::all());
     }
 
     #[test]

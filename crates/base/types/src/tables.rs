@@ -4,6 +4,8 @@ mod mirror;
 
 use std::fmt;
 
+use crate::{Key, KeyRange};
+
 pub use mirror::{KnownKeys, Mirror};
 
 /// All keys with this prefix belong to SQL, once it has been used.
@@ -20,6 +22,10 @@ pub const TABLES_MARKERS: [&[u8]; 2] = [b"\xffSb", TABLES_CATALOG];
 const FENCE: &[u8] = &[0, 0];
 /// The same in the markers of shared row locks, before the primary key.
 const MARKERS: &[u8] = b"\0\0\0\0s";
+/// The same in guard keys.
+const GUARDS: &[u8] = b"\0\0\0\0g";
+/// The same in the keys of its first index. All control keys lie before.
+pub(crate) const FIRST_INDEX: &[u8] = &[0, 0, 0, 1];
 /// Numbers from here on name no database.
 const NO_DATABASE: u32 = u32::MAX - 1;
 
@@ -75,6 +81,33 @@ impl<'a> TableKey<'a> {
     pub fn is_control(&self) -> bool {
         self.rest.is_empty() || self.rest == FENCE || self.rest.starts_with(MARKERS)
     }
+
+    /// How many bytes it shares with all keys of its index, or with all guard keys of its table.
+    /// `None` if it is among neither.
+    pub fn section_len(&self) -> Option<usize> {
+        let shared = match self.index()? {
+            (0, _) => self.rest.starts_with(GUARDS).then_some(GUARDS)?,
+            _ => FIRST_INDEX,
+        };
+        Some(self.table.len() + shared.len())
+    }
+
+    /// The guard keys and the indexes of its table: the keys that ranges can share by stripes.
+    pub fn striped_keys(&self) -> [KeyRange; 2] {
+        let key = |rest: &[u8]| Key::from([self.table, rest].concat());
+        let indexes = KeyRange {
+            start: key(FIRST_INDEX),
+            end: key(&[]).prefix_end(),
+        };
+        [KeyRange::prefix(key(GUARDS)), indexes]
+    }
+}
+
+/// Whether these keys are outside of SQL, or some of the [`TableKey::striped_keys`] of a table.
+pub(crate) fn may_be_striped(keys: &KeyRange) -> bool {
+    let table = TableKey::parse(keys.start.as_ref());
+    table.is_some_and(|table| table.striped_keys().iter().any(|all| all.includes(keys)))
+        || !keys.overlaps(&KeyRange::prefix(TABLES_PREFIX.into()))
 }
 
 /// Displays a key where the names of tables are not known: with the numbers of its table and index

@@ -12,9 +12,7 @@ use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::StreamLsn;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
-use meridian_types::{
-    Key, KeyRange, Lsn, Members, NodeName, RangeId, RangeMap, RangeMapEntry, Role, StreamId,
-};
+use meridian_types::{KeySet, Lsn, Members, NodeName, RangeId, RangeMap, RangeMapEntry, Role, StreamId};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -108,24 +106,18 @@ impl Context {
     /// map. The meta stream orders no keys.
     pub(crate) fn range(&self, stream: StreamId) -> (Option<RangeMapEntry>, u64) {
         let map = self.map.borrow();
-        let entry = |id: RangeId, keys: KeyRange| RangeMapEntry {
-            id,
-            keys,
-            stream,
-            candidates: map.candidates(stream),
-        };
-        let no_keys = KeyRange::new(Key::default(), Key::default());
+        let entry = |id, keys| RangeMapEntry::new(id, keys, stream, map.candidates(stream));
         let retired = map.reshaping.retired.get(&stream);
-        let retired = || retired.map(|retired| entry(retired.range, retired.keys.clone()));
+        let retired = || retired.map(|retired| entry(retired.range, retired.set.clone()));
         let range = match stream {
             // Any adjudicator may own it, unless its region is drained.
             StreamId::META => Some(RangeMapEntry {
                 candidates: self.elsewhere(&map),
-                ..entry(RangeId(0), no_keys)
+                ..entry(RangeId(0), KeySet::default())
             }),
             _ => {
                 let live = map.by_stream(stream).cloned();
-                live.map(|range| entry(range.id, range.keys)).or_else(retired)
+                live.map(|range| entry(range.id, range.set)).or_else(retired)
             }
         };
         (range, map.version)

@@ -38,7 +38,7 @@ impl Inheritance {
         let mut inherited = HandedOver::default();
         for (source, last) in map.sources(stream) {
             let sealed = self.0.lock().get(&source)?.clone();
-            inherited.add_source(&sealed, last, map.keys(source)?, &map.known_keys(stream)?);
+            inherited.add_source(&sealed, last, map.key_set(source)?, &map.known_keys(stream)?);
         }
         Some(inherited)
     }

@@ -1,16 +1,18 @@
 //! The changes of the range map that can be requested.
 
+use std::collections::BTreeMap;
+
 use meridian_rpc::error::KvError;
 use meridian_rpc::groups::changes_from_wire;
 use meridian_rpc::internal::balancer_change::Change as Chosen;
 use meridian_rpc::internal::change_request::Change as Wanted;
-use meridian_rpc::internal::{BalancerChange, ChangeRequest};
+use meridian_rpc::internal::{BalancerChange, ChangeRequest, divide_range};
 use meridian_rpc::members::change_from_wire;
-use meridian_rpc::meta::{adjudicators_from_wire, sealed_from_wire};
+use meridian_rpc::meta::{adjudicators_from_wire, regions_from_wire, sealed_from_wire, set_from_wire};
 use meridian_rpc::v1::BalancerNote;
 use meridian_types::{
-    Adjudicators, ChangeRefused, ClusterVersion, GroupChange, Key, MemberChange, Members, NodeName, RangeId,
-    RangeMap, Rebalance, StreamEnd, StreamId, Timestamp, limits,
+    Adjudicators, ChangeRefused, ClusterVersion, Destination, GroupChange, Key, KeySet, MemberChange,
+    Members, NodeName, RangeId, RangeMap, Rebalance, StreamEnd, StreamId, Timestamp, limits,
 };
 
 /// A change of the range map.
@@ -25,6 +27,8 @@ pub(crate) enum Change {
     Adopt(Adjudicators),
     Settled(StreamId),
     Pin(RangeId, bool),
+    /// The pins to regions among these keys.
+    Regions(KeySet, BTreeMap<String, KeySet>),
     RaiseVersion(ClusterVersion),
     Members(Box<MemberChange>, Configured),
     /// The balancer's choice for this version of the map.
@@ -68,6 +72,7 @@ impl Change {
             Self::Adopt(adjudicators) => map.with_adjudicators(adjudicators),
             Self::Settled(stream) => Ok(map.settled(*stream)),
             Self::Pin(range, is_pinned) => map.with_pin(*range, *is_pinned),
+            Self::Regions(within, regions) => map.with_regions(within, regions),
             Self::Members(change, configured) => map.with_members(&configured.0, change),
             Self::RaiseVersion(version) => map.with_cluster_version(*version),
             Self::Groups(version, changes) => map.with_groups(*version, changes),
@@ -109,6 +114,10 @@ impl Change {
             Some(Wanted::Settled(stream)) => Ok(Self::Settled(StreamId(stream))),
             Some(Wanted::Pin(range)) => Ok(Self::Pin(RangeId(range), true)),
             Some(Wanted::Unpin(range)) => Ok(Self::Pin(RangeId(range), false)),
+            Some(Wanted::Regions(pins)) => Ok(Self::Regions(
+                set_from_wire(pins.within),
+                regions_from_wire(pins.regions),
+            )),
             Some(Wanted::Members(change)) => {
                 let (configured, change) = change_from_wire(change)?;
                 Ok(Self::Members(Box::new(change), Configured(configured)))
@@ -125,6 +134,16 @@ impl Change {
                 let change = match change {
                     Chosen::Move(to) => Rebalance::Move(RangeId(to.range), NodeName(to.node)),
                     Chosen::Split(at) => Rebalance::Split(key(at)?),
+                    Chosen::Divide(division) => {
+                        let to = match division.destination {
+                            Some(divide_range::Destination::Node(node)) => Destination::Node(NodeName(node)),
+                            Some(divide_range::Destination::Joins(range)) => {
+                                Destination::Range(RangeId(range))
+                            }
+                            None => return Err(KvError::invalid("a division names no destination")),
+                        };
+                        Rebalance::Divide(RangeId(division.range), set_from_wire(division.keys), to)
+                    }
                     Chosen::Merge(at) => Rebalance::Merge(key(at)?),
                 };
                 Ok(Self::Balance(

@@ -133,15 +133,16 @@ impl EarlierChecks {
     /// The checks of one owner's keys from snapshots before `start`, the oldest first.
     pub(crate) fn within(&self, keys: &KnownKeys<'_>, start: Timestamp) -> Vec<EarlierCheck> {
         let mut checks: BTreeMap<Timestamp, EarlierCheck> = BTreeMap::new();
-        let all = self.keys.iter().take_while(|_| keys.mirror.is_some());
-        let mirrored = all.filter(|(key, _)| keys.mirrors(&key.0));
-        let known = mirrored.chain(self.keys.range::<[u8], _>(keys.own.bounds()));
-        for (key, since) in known.filter(|(_, since)| **since < start) {
+        let all = KeyRange::all();
+        let exact = keys.own.as_contiguous().filter(|_| keys.mirror.is_none());
+        let near = self.keys.range::<[u8], _>(exact.unwrap_or(&all).bounds());
+        let is_known = |key: &Key| exact.is_some() || keys.contains(&key.0);
+        for (key, since) in near.filter(|(key, since)| **since < start && is_known(key)) {
             checks.entry(*since).or_default().keys.push(key.0.clone());
         }
         for (range, since) in self.ranges.iter().filter(|(_, since)| **since < start) {
             let whole = || keys.includes(range).then(|| range.clone());
-            if let Some(part) = range.intersection(keys.own).or_else(whole) {
+            if let Some(part) = keys.own.clip(range).or_else(whole) {
                 checks.entry(*since).or_default().ranges.push(part.into());
             }
         }
@@ -209,7 +210,7 @@ mod tests {
             keys: vec![key.into()],
             ranges: ranges.into_iter().map(Into::into).collect(),
         };
-        let (own, mirror) = (&range("", "m"), None);
+        let (own, mirror) = (&range("", "m").into(), None);
         assert_eq!(
             checks.within(&KnownKeys { own, mirror }, Timestamp(30)),
             [check(10, "b", vec![]), check(20, "a", vec![range("k", "m")])]

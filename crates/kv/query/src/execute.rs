@@ -271,7 +271,9 @@ impl Processor {
     ) -> KvResult<()> {
         let map = self.owners.map();
         let is_written = |keys: &KeyRange| mutations.iter().any(|mutation| keys.contains(&mutation.key));
-        let live = map.entries.iter().filter(|entry| is_written(&entry.keys));
+        let live = mutations
+            .iter()
+            .filter_map(|mutation| map.lookup_bytes(&mutation.key));
         let mut streams: BTreeSet<_> = live.map(|entry| entry.stream).collect();
         let now = self.env.clock.now().latest;
         streams.extend(self.retired.to_search(&map, &token, now, is_written));

@@ -112,9 +112,8 @@ fn has(shared: &Shared, wanted: &Commits) -> Result<bool, StoreError> {
 /// known.
 fn open_ranges(shared: &Shared, at: Timestamp) -> Option<Vec<RangeId>> {
     let map = shared.owners.map();
-    let held = |keys| shared.config.keys.intersection(keys).is_some();
-    let ranges = map.entries.iter().filter(|range| held(&range.keys));
-    let open = ranges
+    let open = map
+        .overlapping(&shared.config.keys)
         .map(|range| range.id)
         .filter(|range| shared.closed(*range) < at);
     (!map.entries.is_empty()).then(|| open.collect())

@@ -144,22 +144,23 @@ impl Retention {
             true => self.shared.config.keys.clone(),
             false => KeyRange::all(),
         };
-        let ranges: Vec<_> = map.overlapping(&stored).collect();
-        if ranges.is_empty() {
+        let mut segments = map.segments();
+        segments.retain(|segment| segment.overlaps(&stored));
+        if segments.is_empty() {
             return Ok(());
         }
         let mut last = std::mem::take(&mut self.agenda);
         last.note_arrivals(self.shared.take_oldest_arrival());
-        for range in ranges {
+        for segment in segments {
             // Versions of one key can arrive out of order, from several streams. So a tombstone may
             // only go when no older version that it hides can still arrive.
-            let below = removable.min(self.complete_through(range));
+            let below = removable.min(self.complete_through(&map, &segment));
             collected_below = collected_below.min(below);
-            for (keys, due) in last.within(&range.keys) {
+            for (keys, due) in last.within(&segment) {
                 if below == Timestamp::ZERO || below < due {
                     self.agenda.push(keys, due);
                 } else {
-                    self.collect_span(keys, &range.keys, below, horizon).await?;
+                    self.collect_span(keys, &segment, below, horizon).await?;
                 }
             }
         }
@@ -168,21 +169,20 @@ impl Retention {
         Ok(())
     }
 
-    /// No version of the range arrives at or below this any more. A range without keys of this
+    /// No version of these keys arrives at or below this any more. A range without keys of this
     /// replica gets neither versions nor closed timestamps (R37).
-    fn complete_through(&self, range: &RangeMapEntry) -> Timestamp {
-        match self.shared.config.keys.overlaps(&range.keys) {
+    fn complete_through(&self, map: &RangeMap, keys: &KeyRange) -> Timestamp {
+        let closed = |range: &RangeMapEntry| match range.set.overlaps(&self.shared.config.keys) {
             true => self.shared.closed(range.id),
             false => Timestamp::MAX,
-        }
+        };
+        map.overlapping(keys).map(closed).min().unwrap_or_default()
     }
 
     /// Removes what expired deletions of key ranges hide, and then these deletions.
     async fn purge_deleted(&mut self, map: &RangeMap) -> Result<(), StoreError> {
         let is_expired = |deletion: &RangeDeletion| {
-            let closed = map.overlapping(&deletion.keys);
-            let closed = closed.map(|range| self.complete_through(range)).min();
-            deletion.is_expired(self.removable, closed.unwrap_or_default())
+            deletion.is_expired(self.removable, self.complete_through(map, &deletion.keys))
         };
         let mut expired = self.shared.store.deletions()?;
         expired.retain(is_expired);
@@ -246,11 +246,11 @@ impl Retention {
         self.move_horizon()
     }
 
-    /// Removes the garbage of some keys of a range, and puts them back on the agenda.
+    /// Removes the garbage of some keys of a segment, and puts them back on the agenda.
     async fn collect_span(
         &mut self,
         mut keys: KeyRange,
-        range: &KeyRange,
+        segment: &KeyRange,
         below: Timestamp,
         horizon: Timestamp,
     ) -> Result<(), StoreError> {
@@ -276,7 +276,7 @@ impl Retention {
             };
             self.agenda.push(passed, due);
             // Many short spans need their pauses as much as a long one.
-            if resume.is_some() || keys.end != range.end {
+            if resume.is_some() || keys.end != segment.end {
                 self.pause_after(work).await?;
             }
             let Some(key) = resume else { break };

@@ -100,7 +100,7 @@ fn applied(table: &Table, map: &RangeMap) -> Vec<AppliedStatus> {
             .map(|(_, lsns)| lsns.get(&stream).map_or(0, |lsn| lsn.0));
         let closed = map.by_stream(stream).and_then(|range| {
             let all = replicas.iter().map(|(shared, _)| shared);
-            let holders = all.filter(|shared| shared.config.keys.overlaps(&range.keys));
+            let holders = all.filter(|shared| range.set.overlaps(&shared.config.keys));
             holders.map(|shared| shared.closed(range.id).0).min()
         });
         AppliedStatus {

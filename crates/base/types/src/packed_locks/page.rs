@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use crate::{Key, KeyRange, Lock, LockMode};
+use crate::{Key, KeySet, Lock, LockMode};
 
 /// A page is split beyond these.
 const MAX_KEYS: usize = 512;
@@ -140,13 +140,16 @@ impl KeyPage {
     }
 
     /// Its part in a range, if there is one. Only a page at the range's border is read key by key.
-    pub fn within(self, range: &KeyRange) -> Option<Self> {
-        let position = |key: &Key| self.search(&key.0).unwrap_or_else(|position| position);
-        let kept = position(&range.start)..range.end.as_ref().map_or(self.count(), position);
-        if kept.len() == self.count() {
+    pub fn within(self, set: &KeySet) -> Option<Self> {
+        let (range, position) = (set.bounds(), |key: &Key| {
+            self.search(&key.0).unwrap_or_else(|at| at)
+        });
+        let near = position(&range.start)..range.end.as_ref().map_or(self.count(), position);
+        if near.len() == self.count() && set.as_contiguous().is_some() {
             return Some(self);
         }
-        let keys: Vec<Vec<u8>> = kept.map(|position| self.key(position)).collect();
+        let keys = near.map(|position| self.key(position));
+        let keys: Vec<Vec<u8>> = keys.filter(|key| set.contains(key)).collect();
         (!keys.is_empty()).then(|| Self::of(&keys))
     }
 

@@ -1,11 +1,11 @@
 //! What the range map records about automatic changes, and which of them it allows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::changes::{refused, unknown_range};
-use super::{ChangeRefused, RangeMap, Reshape};
+use super::{ChangeRefused, Destination, RangeMap, Reshape};
 use crate::mutation::{Rule, is_broken};
-use crate::{Key, NodeName, RangeId, Timestamp};
+use crate::{Key, KeySet, NodeName, RangeId, Timestamp};
 
 /// How many automatic changes the map remembers.
 const LOG_ENTRIES: usize = 16;
@@ -17,6 +17,8 @@ const REASON_CHARS: usize = 300;
 pub struct Balance {
     /// Ranges that only an operator may change.
     pub pinned: BTreeSet<RangeId>,
+    /// The keys that are pinned to each region. No key is there twice.
+    pub regions: BTreeMap<String, KeySet>,
     /// The keys at which the balancer has split. It merges nowhere else.
     pub borders: BTreeSet<Key>,
     /// The last automatic changes with their reasons, the oldest first.
@@ -30,6 +32,8 @@ pub enum Rebalance {
     Move(RangeId, NodeName),
     /// A new range from this key on.
     Split(Key),
+    /// These keys of a range go elsewhere.
+    Divide(RangeId, KeySet, Destination),
     /// The range that begins with this key joins the one before it.
     Merge(Key),
 }
@@ -46,6 +50,30 @@ impl RangeMap {
             false => next.balance.pinned.remove(&range),
         };
         Ok(if has_changed { next } else { self.clone() })
+    }
+
+    /// Replaces the pins to regions among the keys `within`. Returns the same map if it has these.
+    pub fn with_regions(
+        &self,
+        within: &KeySet,
+        regions: &BTreeMap<String, KeySet>,
+    ) -> Result<Self, ChangeRefused> {
+        self.require_key_sets("keys can be pinned to a region")?;
+        let mut next = self.next();
+        let pins = &mut next.balance.regions;
+        pins.values_mut().for_each(|keys| *keys = keys.difference(within));
+        let mut free = within.clone();
+        for (region, keys) in regions {
+            let pinned = pins.entry(region.clone()).or_default();
+            *pinned = pinned.union(&keys.intersection(&free));
+            free = free.difference(keys);
+        }
+        pins.retain(|_, keys| !keys.is_empty());
+        Ok(if *pins == self.balance.regions {
+            self.clone()
+        } else {
+            next
+        })
     }
 
     /// Whether the balancer may change the range.
@@ -68,14 +96,20 @@ impl RangeMap {
         let mut next = match change {
             Rebalance::Move(range, to) => self.moved(*range, to)?,
             Rebalance::Split(key) => self.split(key)?,
+            Rebalance::Divide(range, keys, to) => self.divide(*range, keys, to)?,
             Rebalance::Merge(key) => self.merge(key)?,
         };
-        let Balance { pinned, borders, log } = &mut next.balance;
+        let Balance {
+            pinned, borders, log, ..
+        } = &mut next.balance;
         // Only the changes of operators pin a range.
         pinned.clone_from(&self.balance.pinned);
-        if let Rebalance::Split(key) = change {
-            borders.insert(key.clone());
-        }
+        let begun = next.reshaping.pending.iter().skip(self.reshaping.pending.len());
+        let starts = begun
+            .flat_map(|reshape| &reshape.targets)
+            .map(|target| &target.keys.start);
+        let is_new = |start: &&Key| self.entries.iter().all(|entry| entry.keys.start != **start);
+        borders.extend(starts.filter(is_new).cloned());
         log.push((at, reason.chars().take(REASON_CHARS).collect()));
         log.drain(..log.len().saturating_sub(LOG_ENTRIES));
         Ok(next)
@@ -93,10 +127,13 @@ impl RangeMap {
             if pinned.remove(&source.id) {
                 pinned.extend(done.targets.iter().map(|target| target.id));
             }
-            if done
-                .targets
+            let others = self
+                .entries
                 .iter()
-                .all(|target| target.keys.start != source.keys.start)
+                .filter(|entry| !done.sources.contains(&entry.stream));
+            if others
+                .chain(&done.targets)
+                .all(|range| range.keys.start != source.keys.start)
             {
                 borders.remove(&source.keys.start);
             }

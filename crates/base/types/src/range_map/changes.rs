@@ -1,4 +1,4 @@
-//! Changes of the range map: moves, splits and merges. Each is a pure function that returns the
+//! Changes of the range map: moves, splits, divisions and merges. Each is a pure function that returns the
 //! next map.
 //!
 //! ```text
@@ -7,12 +7,15 @@
 //! A stream orders the same keys for ever: a split or merge seals its sources and begins new
 //! streams. So a request that follows an old map meets a sealed stream, never one that orders other
 //! keys. A retired stream stays in the map: it answers for its transactions, and new storage nodes
-//! read it.
+//! read it. A *division* is a split that takes any set of keys, and may add them to another range.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{RangeMap, RangeMapEntry};
-use crate::{Key, KeyRange, Lsn, NodeName, RangeId, StreamId, Timestamp, TxnId};
+use crate::tables::may_be_striped;
+use crate::{
+    ClusterVersion, Key, KeyRange, KeySet, Lsn, NodeName, RangeId, StreamId, Stripes, Timestamp, TxnId,
+};
 
 /// Splits and merges: those under way, and what past ones have left behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +26,7 @@ pub struct Reshaping {
     pub origins: BTreeMap<StreamId, StreamOrigin>,
     /// Splits and merges under way. No stream is a source of two of them.
     pub pending: Vec<Reshape>,
-    /// The streams that mirror the control keys of the table in which they begin (R36).
+    /// The streams that mirror the control keys of the tables in which their spans begin (R36).
     pub mirroring: BTreeSet<StreamId>,
 }
 
@@ -32,8 +35,10 @@ pub struct Reshaping {
 pub struct RetiredStream {
     /// The range that it ordered.
     pub range: RangeId,
-    /// The keys of it.
+    /// The bounds of `set`.
     pub keys: KeyRange,
+    /// Its keys, and perhaps further ones once no live stream has it as a source.
+    pub set: KeySet,
     /// Adjudicators that answer for its transactions.
     pub candidates: Vec<NodeName>,
     /// The last entry that can hold a transaction. So no owner has to ask this stream to raise its
@@ -41,6 +46,22 @@ pub struct RetiredStream {
     pub last: Lsn,
     /// At or above every commit of the stream; zero if it is not known.
     pub floor: Timestamp,
+}
+
+impl RetiredStream {
+    /// Takes these keys as its own, which saves room in the map. They must include them.
+    pub(super) fn widen(&mut self, keys: KeyRange) {
+        (self.set, self.keys) = (keys.clone().into(), keys);
+    }
+}
+
+/// Where the keys go that a division takes from a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// To a new range with this preferred owner.
+    Node(NodeName),
+    /// To this range.
+    Range(RangeId),
 }
 
 /// What a stream that took over keys begins with. No owner may serve it with less.
@@ -77,7 +98,7 @@ pub const MAX_CARRIED_BARS: usize = 4_096;
 pub struct Reshape {
     /// The streams that end.
     pub sources: Vec<StreamId>,
-    /// The ranges that replace them, in order of keys.
+    /// The ranges that replace them, ordered by their lower bounds.
     pub targets: Vec<RangeMapEntry>,
     /// The sources that are sealed, and how each ended.
     pub sealed: BTreeMap<StreamId, StreamEnd>,
@@ -111,19 +132,29 @@ impl RangeMap {
     /// Makes the node the preferred owner of the range, and pins it there. The present owner then
     /// hands the range over.
     pub fn moved(&self, range: RangeId, to: &NodeName) -> Result<Self, ChangeRefused> {
-        if self.is_drained(to) {
-            return refused(format!("{to} is in a region that is drained"));
-        }
         let mut next = self.next();
         let Some(entry) = next.entries.iter_mut().find(|entry| entry.id == range) else {
             return unknown_range(range);
         };
-        let Some(index) = entry.candidates.iter().position(|name| name == to) else {
-            return refused(format!("{to} is not an adjudicator that may own range {range}"));
-        };
-        entry.candidates[..=index].rotate_right(1);
+        entry.candidates = self.preferring(entry, to)?;
         next.balance.pinned.insert(range);
         Ok(next)
+    }
+
+    /// The candidates of a range, with this one first.
+    fn preferring(&self, range: &RangeMapEntry, to: &NodeName) -> Result<Vec<NodeName>, ChangeRefused> {
+        if self.is_drained(to) {
+            return refused(format!("{to} is in a region that is drained"));
+        }
+        let mut candidates = range.candidates.clone();
+        let Some(index) = candidates.iter().position(|name| name == to) else {
+            return refused(format!(
+                "{to} is not an adjudicator that may own range {}",
+                range.id
+            ));
+        };
+        candidates[..=index].rotate_right(1);
+        Ok(candidates)
     }
 
     /// Begins to split the range that holds the key: a new range will begin with the key.
@@ -137,40 +168,77 @@ impl RangeMap {
         if source.keys.start == *at {
             return refused(format!("range {} begins with this key already", source.id));
         }
-        let left = KeyRange {
-            start: source.keys.start.clone(),
-            end: Some(at.clone()),
+        let before = KeyRange::new(Key::default(), at.clone()).into();
+        let parts = [source.set.intersection(&before), source.set.difference(&before)];
+        self.reshaped(&[source], parts.map(|part| (part, source.candidates.clone())))
+    }
+
+    /// Begins to take those of these keys from a range that it has.
+    pub fn divide(&self, range: RangeId, keys: &KeySet, to: &Destination) -> Result<Self, ChangeRefused> {
+        self.require_key_sets("a range can be divided")?;
+        let find = |id: RangeId| match self.entries.iter().find(|entry| entry.id == id) {
+            Some(entry) => Ok(entry),
+            None => unknown_range(id),
         };
-        let right = KeyRange {
-            start: at.clone(),
-            end: source.keys.end.clone(),
-        };
-        self.reshaped(&[source], vec![left, right])
+        let source = find(range)?;
+        let (part, rest) = (source.set.intersection(keys), source.set.difference(keys));
+        if part.is_empty() || *to == Destination::Range(range) {
+            return refused(format!("range {range} would lose no key"));
+        }
+        // R36: a range knows all control keys of a table, or none.
+        let mut striped = part.spans().iter().filter(|span| span.stripes != Stripes::ALL);
+        if !striped.all(|span| may_be_striped(&span.keys)) {
+            return refused("of the keys of SQL, only indexes and guard keys can be striped");
+        }
+        let rest = (rest, source.candidates.clone());
+        match to {
+            Destination::Node(node) => {
+                self.reshaped(&[source], [rest, (part, self.preferring(source, node)?)])
+            }
+            Destination::Range(id) => {
+                let other = find(*id)?;
+                let grown = (other.set.union(&part), other.candidates.clone());
+                self.reshaped(&[source, other], [rest, grown])
+            }
+        }
+    }
+
+    pub(super) fn require_key_sets(&self, what: &str) -> Result<(), ChangeRefused> {
+        match self.cluster_version >= ClusterVersion::KEY_SETS {
+            true => Ok(()),
+            false => refused(format!(
+                "{what} from cluster version {} on: upgrade all nodes, then run `kv-cli raise-version`",
+                ClusterVersion::KEY_SETS
+            )),
+        }
+    }
+
+    /// The ranges that a merge at this key joins: one with keys just before it, and then those that
+    /// begin with it. Empty if there are no such ranges.
+    pub fn merged_at(&self, at: &Key) -> Vec<&RangeMapEntry> {
+        let reaches = |keys: &KeyRange| keys.start < *at && keys.end.as_ref().is_none_or(|end| at <= end);
+        let mut entries = self.entries.iter();
+        let before = entries.find(|entry| entry.set.spans().iter().any(|span| reaches(&span.keys)));
+        let beginning = self.entries.iter().filter(|entry| entry.keys.start == *at);
+        match before.zip(beginning.clone().next()) {
+            Some((before, _)) => std::iter::once(before).chain(beginning).collect(),
+            None => Vec::new(),
+        }
     }
 
     /// Begins to merge the range that begins with the key into the one before it, whose candidates
     /// will own the result. That is pinned.
     pub fn merge(&self, at: &Key) -> Result<Self, ChangeRefused> {
-        let Some(index) = self
-            .entries
-            .iter()
-            .skip(1)
-            .position(|entry| entry.keys.start == *at)
-        else {
+        let sources = self.merged_at(at);
+        let Some(left) = sources.first() else {
             let mut pending = self.reshaping.pending.iter();
             if let Some(split) = pending.find(|reshape| reshape.split_key() == Some(at)) {
                 return self.blocked_by(split);
             }
             return refused("no range but the first begins with this key");
         };
-        let [left, right] = &self.entries[index..index + 2] else {
-            return refused("no range but the first begins with this key");
-        };
-        let keys = KeyRange {
-            start: left.keys.start.clone(),
-            end: right.keys.end.clone(),
-        };
-        let mut next = self.reshaped(&[left, right], vec![keys])?;
+        let keys = sources.iter().flat_map(|source| source.set.spans()).cloned();
+        let mut next = self.reshaped(&sources, [(keys.collect(), left.candidates.clone())])?;
         next.balance.pinned.insert(left.id);
         Ok(next)
     }
@@ -189,19 +257,27 @@ impl RangeMap {
         refused(format!("{change} has to finish first"))
     }
 
-    fn reshaped(&self, sources: &[&RangeMapEntry], keys: Vec<KeyRange>) -> Result<Self, ChangeRefused> {
+    /// `targets`: the keys and candidates of each. One without keys is left out.
+    fn reshaped(
+        &self,
+        sources: &[&RangeMapEntry],
+        targets: impl IntoIterator<Item = (KeySet, Vec<NodeName>)>,
+    ) -> Result<Self, ChangeRefused> {
         for source in sources {
             if let Some(pending) = self.pending_of(source.stream) {
                 return self.blocked_by(pending);
             }
         }
-        let candidates = sources.first().map(|source| source.candidates.clone());
+        let mut targets = Vec::from_iter(targets.into_iter().filter(|(keys, _)| !keys.is_empty()));
+        targets.sort_by_key(|(keys, _)| keys.bounds().start);
         let (stream, range) = self.next_ids();
-        let targets = (0..).zip(keys).map(|(number, keys)| RangeMapEntry {
-            id: RangeId(range + number),
-            keys,
-            stream: StreamId(stream + number),
-            candidates: candidates.clone().unwrap_or_default(),
+        let targets = (0..).zip(targets).map(|(number, (keys, candidates))| {
+            RangeMapEntry::new(
+                RangeId(range + number),
+                keys,
+                StreamId(stream + number),
+                candidates,
+            )
         });
         let mut next = self.next();
         next.reshaping.pending.push(Reshape {
@@ -260,6 +336,7 @@ impl RangeMap {
                 RetiredStream {
                     range: entry.id,
                     keys: entry.keys,
+                    set: entry.set,
                     candidates: entry.candidates,
                     last: end.map(|end| end.last).unwrap_or_default(),
                     floor: end.map(|end| end.floor).unwrap_or_default(),
@@ -272,6 +349,7 @@ impl RangeMap {
             self.entries.push(target);
         }
         self.entries.sort_by(|a, b| a.keys.start.cmp(&b.keys.start));
+        self.forget_spans();
     }
 
     /// The split or merge that ends the stream, if one is under way.

@@ -4,7 +4,8 @@
 //! | kept | until |
 //! |---|---|
 //! | the end of a stream | for ever: a storage node must have applied it before it answers reads |
-//! | its keys and candidates | the map is large ([`RangeMap::compacted`]) |
+//! | its exact keys | its successors end: until then, they may inherit its locks |
+//! | its bounds and candidates | the map is large ([`RangeMap::compacted`]) |
 //! | what its successors begin with | they end |
 //! | the transactions that it has barred | until its successors' logs hold them ([`RangeMap::settled`]) |
 
@@ -67,7 +68,7 @@ impl RangeMap {
     pub fn compacted(&self) -> Self {
         let mut compacted = self.clone();
         for retired in compacted.reshaping.retired.values_mut() {
-            retired.keys = KeyRange::all();
+            retired.widen(KeyRange::all());
             retired.candidates.clear();
         }
         compacted
@@ -81,6 +82,17 @@ impl RangeMap {
             }
             Some(retired) => retired.candidates.clone(),
             None => Vec::new(),
+        }
+    }
+
+    /// Keeps only the bounds of the retired streams from which no live one inherits.
+    pub(super) fn forget_spans(&mut self) {
+        let origins = self.reshaping.origins.values();
+        let sources: BTreeSet<StreamId> = origins.flat_map(|origin| &origin.after).map(|at| at.0).collect();
+        for (stream, retired) in &mut self.reshaping.retired {
+            if !sources.contains(stream) {
+                retired.widen(retired.keys.clone());
+            }
         }
     }
 

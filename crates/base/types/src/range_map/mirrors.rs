@@ -1,26 +1,23 @@
-//! Which streams mirror the control keys of a table (R36).
+//! Which streams mirror the control keys of tables (R36).
 //!
 //! A stream does so from its beginning or never, and only if each of its sources knew the writes of
 //! these keys. So a commit that follows an older map, and misses the mirror, meets a sealed source.
 
 use super::{RangeMap, RangeMapEntry, Reshape};
+use crate::tables::FIRST_INDEX;
 use crate::{ClusterVersion, Key, KeyRange, KnownKeys, Mirror, StreamId, TableKey};
-
-/// What follows the beginning of a table in the keys of its first index. All control keys lie
-/// before.
-const FIRST_INDEX: &[u8] = &[0, 0, 0, 1];
 
 impl RangeMap {
     /// What a range of this map mirrors.
     pub fn mirror<'a>(&self, entry: &'a RangeMapEntry) -> Option<Mirror<'a>> {
         let is_mirroring = self.reshaping.mirroring.contains(&entry.stream);
-        is_mirroring.then(|| Mirror::of(&entry.keys)).flatten()
+        is_mirroring.then(|| Mirror::of(&entry.set)).flatten()
     }
 
     /// The keys that requests to the stream may name. The map does not say whether a retired one
     /// has mirrored keys, but that one refuses every commit.
     pub fn known_keys(&self, stream: StreamId) -> Option<KnownKeys<'_>> {
-        let own = self.keys(stream)?;
+        let own = self.key_set(stream)?;
         let may_mirror = self.reshaping.mirroring.contains(&stream) || self.is_retired(stream);
         let mirror = may_mirror.then(|| Mirror::of(own)).flatten();
         Some(KnownKeys { own, mirror })
@@ -30,22 +27,19 @@ impl RangeMap {
     pub fn mirrors_of<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = &'a RangeMapEntry> {
         let is_used = !self.reshaping.mirroring.is_empty();
         let control = is_used.then(|| TableKey::parse(key.as_ref())).flatten();
-        let in_table = control.filter(TableKey::is_control).map(|control| {
-            let after = self.entries.partition_point(|entry| entry.keys.start <= *key);
-            let later = self.entries.iter().skip(after);
-            later.take_while(move |entry| entry.keys.start.0.starts_with(control.table))
-        });
-        in_table.into_iter().flatten().filter(move |entry| {
+        let entries = control.filter(TableKey::is_control).map(|_| &self.entries);
+        entries.into_iter().flatten().filter(move |entry| {
             let mirror = self.mirror(entry);
             mirror.is_some_and(|mirror| mirror.contains(key.as_ref()))
         })
     }
 
     /// The keys of a range of this map that follow all those which other ranges mirror. `None` if
-    /// there are none.
+    /// there are none, or if the range is not contiguous.
     pub fn unmirrored_keys(&self, entry: &RangeMapEntry) -> Option<KeyRange> {
+        let keys = entry.set.as_contiguous()?;
         // Only the table in which a range ends can have mirrors after it.
-        let end = entry.keys.end.as_ref();
+        let end = keys.end.as_ref();
         let end = end.and_then(|end| TableKey::parse(end.as_ref()));
         let is_mirrored = |end: &TableKey<'_>| {
             let version = Key::from(end.table);
@@ -53,9 +47,9 @@ impl RangeMap {
             !end.rest.is_empty() && mirrors.next().is_some()
         };
         let Some(end) = end.filter(is_mirrored) else {
-            return Some(entry.keys.clone());
+            return Some(keys.clone());
         };
-        entry.keys.intersection(&KeyRange {
+        keys.intersection(&KeyRange {
             start: Key::from([end.table, FIRST_INDEX].concat()),
             end: None,
         })
@@ -68,11 +62,12 @@ impl RangeMap {
             .iter()
             .filter(|entry| done.sources.contains(&entry.stream));
         let unaware = sources.filter(|source| !mirroring.remove(&source.stream));
-        let unaware: Vec<_> = unaware.filter_map(|source| Mirror::of(&source.keys)).collect();
+        let unaware = unaware.filter_map(|source| Mirror::of(&source.set));
+        let unaware: Vec<&[u8]> = unaware.flat_map(Mirror::tables).collect();
         for target in &done.targets {
             if self.cluster_version >= ClusterVersion::ELASTIC
-                && let Some(mirror) = Mirror::of(&target.keys)
-                && unaware.iter().all(|other| other.table() != mirror.table())
+                && let Some(mirror) = Mirror::of(&target.set)
+                && mirror.tables().all(|table| !unaware.contains(&table))
             {
                 mirroring.insert(target.stream);
             }

@@ -1,4 +1,4 @@
-//! R36: a range that begins inside a table mirrors the table's control keys.
+//! R36: a range with a span that begins inside a table mirrors the table's control keys.
 //!
 //! ```text
 //! version fence markers │ rows a…f │ rows g…p       │ rows q…z, other indexes
@@ -9,23 +9,73 @@
 //! them. Only owners know mirrors: a key is stored, read and locked in its own range.
 
 use super::{FENCE, MARKERS, TableKey};
-use crate::{Key, KeyRange};
+use crate::{Key, KeyRange, KeySet};
 
-/// The control keys that lie before a range and concern its rows. A part of a range mirrors no key
-/// that the whole does not mirror or hold.
+/// The control keys that concern the rows of a range, but belong to others. A part of a range mirrors
+/// no key that the whole does not mirror or hold.
 #[derive(Clone, Copy, Debug)]
-pub struct Mirror<'a> {
-    /// The first key of the range.
+pub struct Mirror<'a>(&'a KeySet);
+
+impl<'a> Mirror<'a> {
+    /// `None` unless a span begins after the version key of a table.
+    pub fn of(keys: &'a KeySet) -> Option<Self> {
+        Self(keys).tables().next().map(|_| Self(keys))
+    }
+
+    /// The beginning of the keys of each table in which a span begins.
+    pub fn tables(self) -> impl Iterator<Item = &'a [u8]> {
+        let spans = self.0.spans().iter();
+        spans.filter_map(|span| Some(SpanMirror::of(&span.keys)?.table))
+    }
+
+    /// The spans that may mirror a key: those that begin after it in its table.
+    fn after(self, key: &[u8]) -> impl Iterator<Item = SpanMirror<'a>> {
+        let table = TableKey::parse(key).map(|key| key.table);
+        let spans = self.0.spans_from(key).iter();
+        let later = spans.skip_while(move |span| span.keys.start.as_ref() <= key);
+        later.map_while(move |span| SpanMirror::of(&span.keys).filter(|span| Some(span.table) == table))
+    }
+
+    /// Whether the key is mirrored.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.after(key).any(|span| span.contains(key)) && !self.0.contains(key)
+    }
+
+    /// Whether the span is one mirrored key, or mirrored markers of single rows.
+    pub fn includes(&self, span: &KeyRange) -> bool {
+        let start = span.start.as_ref();
+        self.after(start).any(|own| own.includes(span)) && !self.0.contains(start)
+    }
+
+    /// The parts of these spans that are mirrored.
+    pub fn parts_of(&self, spans: &[KeyRange]) -> Vec<KeyRange> {
+        let own = self
+            .0
+            .spans()
+            .iter()
+            .filter_map(|span| SpanMirror::of(&span.keys));
+        let parts: KeySet = own.flat_map(|own| own.parts_of(spans)).collect();
+        if parts.is_empty() {
+            return Vec::new();
+        }
+        let parts = parts.difference(self.0);
+        parts.spans().iter().map(|part| part.keys.clone()).collect()
+    }
+}
+
+/// The control keys that lie before one span, and concern its rows.
+#[derive(Clone, Copy, Debug)]
+struct SpanMirror<'a> {
+    /// The first key of the span.
     start: &'a [u8],
     table: &'a [u8],
-    /// The bounds of the range's primary keys. Only the catalog knows which index holds the rows,
-    /// so a range with keys of several indexes has no bounds.
+    /// The bounds of the span's primary keys. Only the catalog knows which index holds the rows,
+    /// so a span with keys of several indexes has no bounds.
     rows: Option<(&'a [u8], &'a [u8])>,
 }
 
-impl<'a> Mirror<'a> {
-    /// `None` unless the range begins after the version key of a table.
-    pub fn of(range: &'a KeyRange) -> Option<Self> {
+impl<'a> SpanMirror<'a> {
+    fn of(range: &'a KeyRange) -> Option<Self> {
         let start = TableKey::parse(range.start.as_ref()).filter(|start| !start.rest.is_empty())?;
         let end = range.end.as_ref().and_then(|end| TableKey::parse(end.as_ref()));
         let end = end.filter(|end| end.table == start.table);
@@ -40,18 +90,12 @@ impl<'a> Mirror<'a> {
         })
     }
 
-    /// The beginning of all keys of the table.
-    pub fn table(&self) -> &'a [u8] {
-        self.table
-    }
-
     /// What follows the beginning of all markers.
     fn marked<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
         key.strip_prefix(self.table)?.strip_prefix(MARKERS)
     }
 
-    /// Whether the key is mirrored.
-    pub fn contains(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         let is_wanted = match self.marked(key) {
             Some(row) => self.rows.is_none_or(|(from, to)| from <= row && row < to),
             None => key
@@ -61,8 +105,7 @@ impl<'a> Mirror<'a> {
         is_wanted && key < self.start
     }
 
-    /// Whether the span is one mirrored key, or mirrored markers of single rows.
-    pub fn includes(&self, span: &KeyRange) -> bool {
+    fn includes(&self, span: &KeyRange) -> bool {
         let (start, Some(end)) = (span.start.as_ref(), span.end.as_ref().map(Key::as_ref)) else {
             return false;
         };
@@ -72,9 +115,11 @@ impl<'a> Mirror<'a> {
                 || self.marked(start).is_some() && self.marked(end).is_some_and(ends_within))
     }
 
-    /// The parts of these spans that are mirrored.
-    pub fn parts_of(&self, spans: &[KeyRange]) -> Vec<KeyRange> {
-        if spans.is_empty() {
+    fn parts_of(&self, spans: &[KeyRange]) -> Vec<KeyRange> {
+        let is_near = |span: &KeyRange| {
+            span.start.as_ref() < self.start && span.end.as_ref().is_none_or(|end| end.as_ref() > self.table)
+        };
+        if !spans.iter().any(is_near) {
             return Vec::new();
         }
         let key = |rest: &[u8], row: &[u8]| Key::from([self.table, rest, row].concat());
@@ -96,7 +141,7 @@ impl<'a> Mirror<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct KnownKeys<'a> {
     /// Those of the range.
-    pub own: &'a KeyRange,
+    pub own: &'a KeySet,
     /// Those that it mirrors.
     pub mirror: Option<Mirror<'a>>,
 }
@@ -112,7 +157,23 @@ impl KnownKeys<'_> {
         self.mirror.is_some_and(|mirror| mirror.contains(key))
     }
 
-    /// Whether the owner can check the span.
+    /// The parts of deleted spans of which the owner has to know.
+    pub fn parts_of(&self, deleted: &[KeyRange]) -> Vec<KeyRange> {
+        let mut parts: Vec<KeyRange> = deleted.iter().filter_map(|span| self.own.clip(span)).collect();
+        if let Some(mirror) = self.mirror.filter(|_| !deleted.is_empty()) {
+            let mut mirrored = mirror.parts_of(deleted);
+            mirrored.retain(|span| !parts.iter().any(|part| part.includes(span)));
+            parts.extend(mirrored);
+        }
+        parts
+    }
+
+    /// Whether the owner can check its keys in the span: it is mirrored, or [clipped](KeySet::clip).
+    pub fn accepts(&self, span: &KeyRange) -> bool {
+        self.includes(span) || self.own.clip(span).as_ref() == Some(span)
+    }
+
+    /// Whether the owner can check the span alone.
     pub fn includes(&self, span: &KeyRange) -> bool {
         self.own.includes(span) || self.mirror.is_some_and(|mirror| mirror.includes(span))
     }
@@ -132,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_range_mirrors_the_version_the_fence_and_the_markers_of_its_rows() {
-        let range = span(b"\0\0\0\x01g", b"\0\0\0\x01q");
+        let range = span(b"\0\0\0\x01g", b"\0\0\0\x01q").into();
         let mirror = Mirror::of(&range).unwrap();
         for rest in [&b""[..], FENCE, b"\0\0\0\0sg", b"\0\0\0\0spz"] {
             assert!(mirror.includes(&KeyRange::point(key(rest))), "{rest:?}");
@@ -149,7 +210,7 @@ mod tests {
         assert!(mirror.includes(&span(b"\0\0\0\0sh", b"\0\0\0\0sh\x02")));
         assert!(!mirror.includes(&span(b"\0\0\0\0sh", b"\0\0\0\0sr")));
         assert!(!mirror.includes(&span(b"", b"\0\0\0\0sh")));
-        assert!(Mirror::of(&span(b"", b"\0\0\0\x01g")).is_none());
+        assert!(Mirror::of(&span(b"", b"\0\0\0\x01g").into()).is_none());
     }
 
     /// All ranges between a few borders, against all keys and spans of the same.
@@ -173,16 +234,21 @@ mod tests {
         ];
         let spans = rests.iter().flat_map(|start| rests.map(|end| span(start, end)));
         let spans: Vec<KeyRange> = spans.filter(|span| !span.is_empty()).collect();
-        for range in &spans {
+        let second = |at: usize| spans[at * 7 % spans.len()].clone();
+        let pairs = (0..spans.len()).map(|at| KeySet::from_iter([spans[at].clone(), second(at)]));
+        let sets: Vec<KeySet> = spans.iter().cloned().map(KeySet::from).chain(pairs).collect();
+        for range in &sets {
+            let wholes = Vec::from_iter(sets.iter().filter(|whole| range.difference(whole).is_empty()));
             let Some(mirror) = Mirror::of(range) else { continue };
             let parts = mirror.parts_of(&[KeyRange::all()]);
             for span in spans.iter().filter(|span| mirror.includes(span)) {
-                assert!(parts.iter().any(|part| part.includes(span)), "{range:?} {span:?}");
+                let known = KeySet::from_iter(parts.clone()).union(range);
+                assert!(known.includes(span), "{range:?} {span:?}");
             }
             for key in rests.map(key) {
                 let is_mirrored = mirror.contains(key.as_ref());
                 assert_eq!(is_mirrored, parts.iter().any(|part| part.contains(key.as_ref())));
-                for own in spans.iter().filter(|whole| is_mirrored && whole.includes(range)) {
+                for own in wholes.iter().filter(|_| is_mirrored) {
                     let mirror = Mirror::of(own);
                     assert!(KnownKeys { own, mirror }.contains(key.as_ref()), "{own:?} {key}");
                 }

@@ -12,7 +12,9 @@ use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::{AttemptQuery, OutcomeAnswer, RaiseFloorRequest, ReadyRequest, ReadyResponse};
 use meridian_rpc::timeout::answer_within;
-use meridian_types::{Attempt, ClusterVersion, Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
+use meridian_types::{
+    Attempt, ClusterVersion, Epoch, Lsn, NodeName, Position, RangeMap, StreamId, Timestamp,
+};
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -194,21 +196,33 @@ pub(super) fn hand_over(
 }
 
 /// Sends the state of a sealed stream to the likely owners of the streams that follow it. Returns
-/// when the likeliest one that can be reached has it.
+/// when the likeliest one of each that can be reached has it.
 pub(super) async fn pass_on(ctx: &Arc<Context>, sealed: Arc<HandedOver>) {
     ctx.inheritance.keep(sealed.clone());
     let map = ctx.map.borrow().clone();
-    let target = map
-        .pending_of(sealed.stream)
-        .and_then(|pending| pending.targets.first());
-    let Some(target) = target.filter(|_| map.cluster_version >= ClusterVersion::INHERITED_STATE) else {
+    let pending = map.pending_of(sealed.stream);
+    let Some(pending) = pending.filter(|_| map.cluster_version >= ClusterVersion::INHERITED_STATE) else {
         return;
     };
+    let mut lists = Vec::from_iter(pending.targets.iter().map(|target| &target.candidates));
+    lists.dedup();
+    let calls = lists
+        .into_iter()
+        .map(|candidates| pass_to_first(ctx, &map, candidates, &sealed));
+    futures::future::join_all(calls).await;
+}
+
+async fn pass_to_first(
+    ctx: &Arc<Context>,
+    map: &RangeMap,
+    candidates: &[NodeName],
+    sealed: &Arc<HandedOver>,
+) {
     let send = |node: &NodeName| {
         let call = || tokio::spawn(send_to_heir(ctx.clone(), node.clone(), sealed.clone()));
         (*node != ctx.env.node).then(call)
     };
-    let heirs = target.candidates.iter().filter(|node| !map.is_drained(node));
+    let heirs = candidates.iter().filter(|node| !map.is_drained(node));
     let calls: Vec<_> = heirs.take(HEIRS).map(send).collect();
     for call in calls.into_iter().map_while(|call| call) {
         if call.await.unwrap_or(false) {

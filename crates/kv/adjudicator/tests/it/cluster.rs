@@ -346,7 +346,7 @@ impl Cluster {
         self.map.send_modify(|map| {
             let mut smaller = RangeMap::clone(map);
             smaller.version += 1;
-            smaller.entries[0].keys = KeyRange::new(Key::default(), Key::from(end));
+            smaller.entries[0].set = KeyRange::new(Key::default(), Key::from(end)).into();
             *map = Arc::new(smaller);
         });
     }

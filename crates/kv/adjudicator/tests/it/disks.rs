@@ -46,7 +46,7 @@ async fn write_everywhere(cluster: &mut Cluster) {
         sleep(Duration::from_millis(50)).await;
         let key = KEYS
             .into_iter()
-            .find(|key| range.keys.contains(key.as_bytes()))
+            .find(|key| range.set.contains(key.as_bytes()))
             .unwrap();
         let txn = Txn {
             home: range.stream.0,

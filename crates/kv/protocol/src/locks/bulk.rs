@@ -5,7 +5,7 @@
 //! commits look into them.
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyPage, KeyRange, Lock, LockEntry, LockMode, LockerId, PackedLocks};
+use meridian_types::{Key, KeyPage, KeyRange, KeySet, Lock, LockEntry, LockMode, LockerId, PackedLocks};
 
 use super::queues::Requester;
 use super::{LockAction, LockChange, LockTable, LockerRequest, obstructs};
@@ -170,7 +170,7 @@ impl LockerRequest {
     }
 
     /// The part of an adoption in a range.
-    pub(super) fn adoption_within(&self, range: &KeyRange) -> Option<Self> {
+    pub(super) fn adoption_within(&self, range: &KeySet) -> Option<Self> {
         let (mode, page) = self.page()?;
         Some(adoption(self.locker, mode, &page.within(range)?))
     }

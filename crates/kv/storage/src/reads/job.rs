@@ -13,7 +13,7 @@ use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{GetKeys, GotKeys};
 use meridian_rpc::v1::GetResponse;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, RangeId, RangeMap, Timestamp, limits};
+use meridian_types::{Key, KeyRange, KeySet, RangeId, RangeMap, Timestamp, limits};
 use smallvec::SmallVec;
 
 use super::changes::Changes;
@@ -84,7 +84,7 @@ impl Job {
         match self {
             Self::Get(get) => {
                 let mut ranges = RangeIds::new();
-                let mut last: Option<&KeyRange> = None;
+                let mut last: Option<&KeySet> = None;
                 for key in &get.keys {
                     // Most keys are in the range of the one before them.
                     if last.is_none_or(|last| !last.contains(key)) {
@@ -92,7 +92,7 @@ impl Job {
                             .lookup_bytes(key)
                             .ok_or_else(|| uncovered(&Key(key.clone())))?;
                         add_range(&mut ranges, range.id);
-                        last = Some(&range.keys);
+                        last = Some(&range.set);
                     }
                 }
                 Ok(ranges)
@@ -175,27 +175,15 @@ fn visible_through(at: Timestamp) -> Timestamp {
     }
 }
 
-/// The ranges that the keys touch. Fails if they do not cover all keys, because no owner closes a
-/// gap.
+/// The ranges that the keys touch. Fails while the node has no map: only that one has a gap.
 pub(super) fn ranges_of(map: &RangeMap, keys: &KeyRange) -> KvResult<RangeIds> {
-    if keys.is_empty() {
-        return Ok(RangeIds::new());
-    }
     let mut ranges = RangeIds::new();
-    let mut covered = Some(keys.start.clone());
     for entry in map.overlapping(keys) {
-        if covered.as_ref().is_none_or(|key| entry.keys.start > *key) {
-            break;
-        }
         add_range(&mut ranges, entry.id);
-        covered = entry.keys.end.clone();
-        if covered.is_none() {
-            return Ok(ranges);
-        }
     }
-    match (covered, &keys.end) {
-        (Some(covered), Some(end)) if covered >= *end => Ok(ranges),
-        (covered, _) => Err(uncovered(&covered.unwrap_or_default())),
+    match ranges.is_empty() && !keys.is_empty() {
+        true => Err(uncovered(&keys.start)),
+        false => Ok(ranges),
     }
 }
 

@@ -9,7 +9,7 @@ use meridian_protocol::visibility::Consulted;
 use meridian_rpc::internal::ScannedPage;
 use meridian_rpc::v1::Row;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{FoundRow, Key, KeyRange, RowKeys, Timestamp};
+use meridian_types::{FoundRow, Key, KeyRange, RowKeys, Stripes, Timestamp};
 
 use super::job::note_lookup;
 use crate::error::StoreError;
@@ -100,7 +100,7 @@ impl Rows {
     fn count_readable(&mut self, entries: &[Row], shared: &Shared, at: Timestamp) -> usize {
         let map = shared.owners.map();
         let (mut ranges, mut count) = (BTreeSet::new(), 0);
-        // Held keys of the last row's range, if all of them are closed.
+        // Held keys of the last row's span, if all of them are closed.
         let mut complete: Option<KeyRange> = None;
         let closed = shared.closed.borrow();
         while entries.get(count).and_then(|entry| self.seek(entry)).is_some() {
@@ -113,7 +113,9 @@ impl Rows {
                     break;
                 }
                 ranges.insert(range.id);
-                let keys = range.keys.intersection(&self.held);
+                let span = range.set.spans_from(&self.key).first();
+                let span = span.filter(|span| span.stripes == Stripes::ALL);
+                let keys = span.and_then(|span| span.keys.intersection(&self.held));
                 complete = keys.filter(|keys| closed.covers_keys(range.id, at, keys));
             }
             count += 1;

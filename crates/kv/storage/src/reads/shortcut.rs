@@ -86,7 +86,7 @@ fn look_up(shared: &Shared, get: &GetKeys, at: Timestamp) -> Option<Answer> {
     check_keys(get).ok()?;
     let map = shared.owners.map();
     let range = map.lookup_bytes(get.keys.last()?)?;
-    let is_held = |key: &Bytes| range.keys.contains(key) && shared.config.keys.contains(key);
+    let is_held = |key: &Bytes| range.set.contains(key) && shared.config.keys.contains(key);
     // R5
     let is_closed = {
         let closed = shared.closed.borrow();

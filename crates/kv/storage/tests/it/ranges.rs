@@ -14,15 +14,11 @@ use crate::world::{NOW, World, eventually, get};
 const AGO: u64 = NOW - 10_000_000;
 
 fn entry(id: u64, start: &str, end: Option<&str>) -> RangeMapEntry {
-    RangeMapEntry {
-        id: RangeId(id),
-        keys: KeyRange {
-            start: start.into(),
-            end: end.map(Into::into),
-        },
-        stream: StreamId(id),
-        candidates: vec!["a1".into()],
-    }
+    let keys = KeyRange {
+        start: start.into(),
+        end: end.map(Into::into),
+    };
+    RangeMapEntry::new(RangeId(id), keys.into(), StreamId(id), vec!["a1".into()])
 }
 
 pub fn split_at_m(world: &World) {

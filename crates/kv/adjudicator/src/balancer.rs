@@ -4,25 +4,39 @@
 //! every adjudicator:  commit requests ──> meter: counts and samples, per interval
 //! the first by name:  Load of all ──> policy: at most one change ──> owner of the meta stream
 //! ```
+//! | module | purpose |
+//! |---|---|
+//! | `policy` | remembers the rounds, and confirms a change |
+//! | `rules` | proposes changes for one round |
+//! | `sample` | the recent requests of a range |
+//! | `writers`, `halving` | choose keys for a region, or for a second owner |
+//! | `stretches` | turns sampled keys into spans |
+//!
 //! It acts only while all adjudicators and journal nodes answer and no adjudicator is slow, so it
 //! needs no election, and adds nothing to a failure. A change names the version of the map for
 //! which it was chosen, so a late request never overrules an operator's pin.
 
-mod cuts;
+mod halving;
 mod policy;
+mod rules;
+mod sample;
+mod stretches;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 use std::sync::Arc;
 
 use futures::future::join_all;
 use meridian_rpc::internal::meta_client::MetaClient;
 use meridian_rpc::internal::{
-    BalancerChange, ChangeRequest, LoadRequest, MoveRange, balancer_change, change_request,
+    BalancerChange, ChangeRequest, DivideRange, LoadRequest, MoveRange, balancer_change, change_request,
+    divide_range,
 };
+use meridian_rpc::meta::set_to_wire;
 use meridian_rpc::timeout::answer_within;
 use meridian_rpc::v1::BalancerNote;
-use meridian_types::{NodeName, RangeMap, Rebalance};
+use meridian_types::{Destination, NodeName, RangeMap, Rebalance};
 use tokio::time::sleep;
 
 use crate::context::Context;
@@ -51,9 +65,6 @@ async fn measure(ctx: &Context, registry: &Registry) {
 
 async fn balance(ctx: &Context) {
     let config = ctx.config.balance;
-    if !config.enabled {
-        return;
-    }
     let mut policy = Policy::new(config);
     let mut may_rest = false;
     loop {
@@ -62,16 +73,21 @@ async fn balance(ctx: &Context) {
             false => sleep(config.interval()).await,
         }
         let map = ctx.map.borrow().clone();
-        let load = collect(ctx, &map).await;
+        // Pins to regions take effect in any case.
+        let load = match config.enabled || !map.balance.regions.is_empty() {
+            true => collect(ctx, &map).await,
+            false => None,
+        };
         may_rest = load.as_ref().is_none_or(|load| policy::may_rest(&map, load));
         let Some(load) = load else {
             policy.interrupt();
             continue;
         };
-        if let Some(proposal) = policy.round(&map, &load)
-            && maintenance::has_all_replicas(ctx).await
-        {
-            request(ctx, &map, proposal).await;
+        if let Some(proposal) = policy.round(&map, &load) {
+            may_rest = false;
+            if maintenance::has_all_replicas(ctx).await {
+                request(ctx, &map, proposal).await;
+            }
         }
     }
 }
@@ -107,6 +123,14 @@ async fn request(ctx: &Context, map: &RangeMap, Proposal { change, reason }: Pro
                 node: to.0,
             }),
             Rebalance::Split(key) => balancer_change::Change::Split(key.0),
+            Rebalance::Divide(range, keys, to) => balancer_change::Change::Divide(DivideRange {
+                range: range.0,
+                keys: set_to_wire(&keys),
+                destination: Some(match to {
+                    Destination::Node(node) => divide_range::Destination::Node(node.0),
+                    Destination::Range(range) => divide_range::Destination::Joins(range.0),
+                }),
+            }),
             Rebalance::Merge(key) => balancer_change::Change::Merge(key.0),
         }),
     };

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{DecideBatch, Decision, Refused};
-use meridian_types::{ClusterVersion, StreamId};
+use meridian_types::StreamId;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
@@ -65,7 +65,6 @@ pub(crate) async fn run(
             match check_locks(&ctx, request) {
                 Ok((stream, question)) => {
                     enqueue(
-                        &ctx,
                         &registry,
                         stream,
                         Work::Locks(LockWork { question, reply }),
@@ -79,13 +78,13 @@ pub(crate) async fn run(
             let Some(reply) = reserve(&ctx, &answers, request.id, request.trace, is_near).await else {
                 return;
             };
-            admit(&ctx, &registry, check_decide(&ctx, request), reply, &region);
+            admit(&registry, check_decide(&ctx, request), reply, &region);
         }
         for request in batch.prepares {
             let Some(reply) = reserve(&ctx, &answers, request.id, request.trace, is_near).await else {
                 return;
             };
-            admit(&ctx, &registry, check_prepare(&ctx, request), reply, &region);
+            admit(&registry, check_prepare(&ctx, request), reply, &region);
         }
     }
 }
@@ -118,20 +117,19 @@ async fn reserve(
 
 /// Passes a commit request on, or refuses it if it has failed its checks.
 fn admit(
-    ctx: &Context,
     registry: &Registry,
     checked: Result<(StreamId, CommitWork), Refused>,
     reply: ReplyTo,
     region: &str,
 ) {
     match checked {
-        Ok((stream, checked)) => enqueue(ctx, registry, stream, Work::Commit(checked, reply), region),
+        Ok((stream, checked)) => enqueue(registry, stream, Work::Commit(checked, reply), region),
         Err(refused) => reply.refused(refused),
     }
 }
 
 /// Hands a request to its stream's task.
-fn enqueue(ctx: &Context, registry: &Registry, stream: StreamId, work: Work, region: &str) {
+fn enqueue(registry: &Registry, stream: StreamId, work: Work, region: &str) {
     let Some(stream) = registry.stream(stream) else {
         return work.refuse(wrong_epoch(None));
     };
@@ -141,8 +139,7 @@ fn enqueue(ctx: &Context, registry: &Registry, stream: StreamId, work: Work, reg
         return work.refuse(overloaded(what, QUEUE_FULL_DELAY_MS));
     }
     if let Work::Commit(commit, _) = &work {
-        let has_mirrors = || ctx.map.borrow().cluster_version >= ClusterVersion::ELASTIC;
-        stream.meter.count(commit, region, has_mirrors);
+        stream.meter.count(commit, region);
     }
     let (work, refused) = match stream.commits.try_send(work) {
         Ok(()) => return,

@@ -1,20 +1,26 @@
-//! Counts the commit requests of a stream, and keeps a reservoir sample of them.
+//! Counts the commit requests of a stream, and keeps a reservoir sample of each region's.
+//!
+//! A region that is far from the owner commits slowly, so one sample of all requests would hardly
+//! show its keys.
 
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use meridian_rpc::internal::{LoadSample, StreamLoad};
-use meridian_types::{Key, KeyRange, StreamId, TableKey};
+use meridian_types::{KeyRange, StreamId, TableKey};
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use crate::request::CommitWork;
+use crate::request::{CommitWork, RangeRole};
 
-const SAMPLES: usize = 256;
+/// The requests of one region in a sample.
+pub(crate) const SAMPLES: usize = 256;
 /// Keys that differ only after so many bytes are never split apart.
-const KEY_BYTES: usize = 128;
+const KEY_BYTES: usize = 64;
+/// A request that touches more indexes is described by the first ones.
+const MAX_SECTIONS: usize = 16;
 
 /// The load of one stream at this adjudicator.
 pub(crate) struct Meter(Mutex<State>);
@@ -22,10 +28,15 @@ pub(crate) struct Meter(Mutex<State>);
 struct State {
     rng: StdRng,
     began: Instant,
-    requests: usize,
-    samples: Vec<LoadSample>,
+    regions: BTreeMap<String, Reservoir>,
     /// The last complete interval.
     last: StreamLoad,
+}
+
+#[derive(Default)]
+struct Reservoir {
+    requests: usize,
+    samples: Vec<LoadSample>,
 }
 
 impl Meter {
@@ -37,30 +48,38 @@ impl Meter {
         Self(Mutex::new(State {
             rng,
             began: Instant::now(),
-            requests: 0,
-            samples: Vec::new(),
+            regions: BTreeMap::new(),
             last,
         }))
     }
 
-    /// Counts a request from this region. Each has the same chance to be in the sample.
-    /// `has_mirrors`: whether both parts of a split table would know its control keys (R36).
-    pub(crate) fn count(&self, work: &CommitWork, region: &str, has_mirrors: impl Fn() -> bool) {
-        let state = &mut *self.0.lock();
-        state.requests += 1;
-        if state.samples.len() < SAMPLES {
-            state.samples.push(sample(work, region, has_mirrors()));
-        } else if let Some(replaced) = state.samples.get_mut(state.rng.random_range(0..state.requests)) {
-            *replaced = sample(work, region, has_mirrors());
+    /// Counts a request from this region. Each of those has the same chance to be in the sample.
+    pub(crate) fn count(&self, work: &CommitWork, region: &str) {
+        let State { rng, regions, .. } = &mut *self.0.lock();
+        let own = match regions.get_mut(region) {
+            Some(own) => own,
+            None => regions.entry(region.to_owned()).or_default(),
+        };
+        own.requests += 1;
+        if own.samples.len() < SAMPLES {
+            own.samples.push(sample(work, region));
+        } else if let Some(replaced) = own.samples.get_mut(rng.random_range(0..own.requests)) {
+            *replaced = sample(work, region);
         }
     }
 
     pub(crate) fn end_interval(&self) {
-        let mut state = self.0.lock();
+        let state = &mut *self.0.lock();
         let length = std::mem::replace(&mut state.began, Instant::now()).elapsed();
         let millis = u64::try_from(length.as_millis()).unwrap_or(u64::MAX).max(1);
-        state.last.requests_per_s = (std::mem::take(&mut state.requests) as u64 * 1_000).div_ceil(millis);
-        state.last.samples = std::mem::take(&mut state.samples);
+        let last = &mut state.last;
+        last.requests.clear();
+        last.samples.clear();
+        for (region, reservoir) in std::mem::take(&mut state.regions) {
+            last.requests.insert(region, reservoir.requests as u64);
+            last.samples.extend(reservoir.samples);
+        }
+        last.requests_per_s = (last.requests.values().sum::<u64>() * 1_000).div_ceil(millis);
     }
 
     /// The load of the last interval, if there was any.
@@ -70,69 +89,67 @@ impl Meter {
             .cloned()
     }
 
-    /// Requests per second by region, estimated from the sample.
+    /// Requests per second by region.
     pub(crate) fn by_region(&self) -> HashMap<String, u64> {
-        let StreamLoad {
-            requests_per_s,
-            samples,
-            ..
-        } = &self.0.lock().last;
-        let rate = |count: usize| (count as u64 * requests_per_s).div_ceil(samples.len() as u64);
-        let writers = writers(samples).into_iter();
-        writers
-            .map(|(region, count)| (region.to_owned(), rate(count)))
+        let last = &self.0.lock().last;
+        let all: u64 = last.requests.values().sum();
+        let rate = |count: &u64| (count * last.requests_per_s).div_ceil(all);
+        let regions = last.requests.iter();
+        regions
+            .map(|(region, count)| (region.clone(), rate(count)))
             .collect()
     }
 }
 
-/// How many of the requests came from each region.
-pub(crate) fn writers(samples: &[LoadSample]) -> BTreeMap<&str, usize> {
-    let mut counts = BTreeMap::new();
-    for sample in samples {
-        *counts.entry(sample.region.as_str()).or_default() += 1;
+/// What the keys of an index have in common; nothing for keys outside of tables. `None` for keys
+/// that follow the rows wherever these go, or are rarely used: control keys and their neighbours.
+pub(crate) fn section(key: &[u8]) -> Option<&[u8]> {
+    TableKey::parse(key).map_or(Some(&[]), |table| Some(&key[..table.section_len()?]))
+}
+
+/// The beginning of a key, in the same stripe.
+fn shortened(key: &[u8]) -> Bytes {
+    let (kept, rest) = key.split_at(key.len().min(KEY_BYTES));
+    let last = rest.iter().rfind(|byte| **byte != 0);
+    kept.iter().chain(last).copied().collect()
+}
+
+/// One of the last keys of a span.
+fn last_key(span: &KeyRange) -> Vec<u8> {
+    match span.end.as_ref().and_then(|end| end.0.split_last()) {
+        Some((0, before)) => before.to_vec(),
+        Some((last, before)) => [before, &[last - 1, 0xff]].concat(),
+        None => vec![0xff; KEY_BYTES],
     }
-    counts
 }
 
-fn is_control(key: &Key) -> bool {
-    TableKey::parse(key.as_ref()).is_some_and(|key| key.is_control())
-}
-
-/// Whether a span begins with a control key, and ends before the rows of that table.
-fn is_control_span(span: &KeyRange) -> bool {
-    let end = span.end.as_ref().and_then(|end| TableKey::parse(end.as_ref()));
-    is_control(&span.start)
-        && end.is_some_and(|end| {
-            span.start.0.starts_with(end.table) && end.index().is_none_or(|(index, _)| index == 0)
-        })
-}
-
-/// The least and the greatest key of a request.
-fn extent(work: &CommitWork, skips_control: bool) -> Option<(&[u8], &[u8])> {
-    let ranges = work.reads.iter().chain(&work.deleted);
-    let ranges = ranges.filter(move |range| !(skips_control && is_control_span(range)));
-    let bounds = ranges.flat_map(|range| {
-        [
-            range.start.as_ref(),
-            range.end.as_ref().map_or(&[0xff; KEY_BYTES], AsRef::as_ref),
-        ]
-    });
-    let written = work.written.iter();
-    let written = written.filter(move |key| !(skips_control && is_control(key)));
-    let mut keys = written.map(AsRef::as_ref).chain(bounds);
-    let first: &[u8] = keys.next()?;
-    Some(keys.fold((first, first), |(least, greatest), key| {
-        (least.min(key), greatest.max(key))
-    }))
-}
-
-fn sample(work: &CommitWork, region: &str, has_mirrors: bool) -> LoadSample {
-    let extent = extent(work, has_mirrors).or_else(|| extent(work, false));
-    let (first, last) = extent.unwrap_or_default();
-    let cut = |key: &[u8]| Bytes::copy_from_slice(&key[..key.len().min(KEY_BYTES)]);
+fn sample(work: &CommitWork, region: &str) -> LoadSample {
+    let spans = work.reads.iter().chain(&work.deleted);
+    let spans = Vec::from_iter(spans.filter(|span| section(&span.start.0).is_some()));
+    let is_wide = |span: &&&KeyRange| span.end != Some(span.start.successor());
+    let ends = Vec::from_iter(spans.iter().filter(is_wide).map(|span| last_key(span)));
+    let firsts = work.written.iter().chain(spans.iter().map(|span| &span.start));
+    let (mut extents, mut key_count) = (BTreeMap::<&[u8], [&[u8]; 2]>::new(), 0);
+    for key in firsts.map(AsRef::as_ref).chain(ends.iter().map(Vec::as_slice)) {
+        let Some(section) = section(key) else { continue };
+        let [least, greatest] = extents.entry(section).or_insert([key; 2]);
+        (*least, *greatest) = (key.min(*least), key.max(*greatest));
+        key_count += 1;
+    }
+    let extents = extents.into_values().take(MAX_SECTIONS);
+    let mut keys = Vec::from_iter(extents.flatten().map(shortened));
+    keys.sort();
+    keys.dedup();
     LoadSample {
-        first: cut(first),
-        last: cut(last),
+        first: keys.first().cloned().unwrap_or_default(),
+        last: keys.last().cloned().unwrap_or_default(),
         region: region.to_owned(),
+        keys,
+        key_count,
+        has_spans: !ends.is_empty(),
+        others: match &work.role {
+            RangeRole::Home(home) => home.participants.keys().map(|stream| stream.0).collect(),
+            RangeRole::Participant(..) => vec![work.attempt.home.0],
+        },
     }
 }

@@ -1,15 +1,21 @@
 //! The policy against workloads, round by round.
 
+mod schemas;
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
 use meridian_rpc::internal::{LoadResponse, LoadSample, StreamLoad};
 use meridian_types::{
-    ClusterVersion, GroupId, Key, KeyRange, Member, MemberState, Members, NodeName, RangeId, RangeMap, Role,
-    StreamEnd, TableKey, Timestamp,
+    ClusterVersion, GroupId, Key, KeyRange, Member, MemberState, Members, NodeName, RangeId, RangeMap,
+    RangeMapEntry, Role, StreamEnd, TableKey, Timestamp,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::policy::{ClusterLoad, Policy, may_rest};
 use crate::config::Balance;
+use crate::meter::SAMPLES;
 
 const MINUTE: usize = 15;
 const HOT: u64 = 20_000;
@@ -23,10 +29,15 @@ struct World {
 }
 
 fn put(region: &str, key: String) -> LoadSample {
+    commit(region, vec![key.into()])
+}
+
+fn commit(region: &str, mut keys: Vec<Bytes>) -> LoadSample {
+    keys.sort();
     LoadSample {
-        first: key.clone().into(),
-        last: key.into(),
+        keys,
         region: region.to_owned(),
+        ..LoadSample::default()
     }
 }
 
@@ -50,6 +61,13 @@ impl World {
             }),
             rng: StdRng::seed_from_u64(1),
         }
+    }
+
+    /// One whose ranges can be any sets of keys.
+    fn newest(nodes: &[&str]) -> Self {
+        let mut world = Self::new(nodes);
+        world.map.cluster_version = ClusterVersion::SUPPORTED;
+        world
     }
 
     /// Returns the number of changes.
@@ -76,14 +94,7 @@ impl World {
                 .entries
                 .iter()
                 .filter(|entry| entry.candidates[0] == *node);
-            let streams = owned.map(|entry| {
-                let own = drawn.iter().filter(|sample| entry.keys.contains(&sample.first));
-                StreamLoad {
-                    stream: entry.stream.0,
-                    requests_per_s: rate * own.clone().count() as u64 / drawn.len().max(1) as u64,
-                    samples: own.take(256).cloned().collect(),
-                }
-            });
+            let streams = owned.map(|entry| self.load_of(entry, rate, drawn));
             (
                 node.clone(),
                 LoadResponse {
@@ -93,6 +104,36 @@ impl World {
             )
         };
         self.map.adjudicators().into_iter().map(of_node).collect()
+    }
+
+    /// What the meter of a range would report.
+    fn load_of(&self, entry: &RangeMapEntry, rate: u64, drawn: &[LoadSample]) -> StreamLoad {
+        let (mut requests, mut samples) = (HashMap::<String, u64>::new(), Vec::new());
+        for commit in drawn {
+            let (keys, others): (Vec<_>, Vec<_>) =
+                commit.keys.iter().partition(|key| entry.set.contains(key));
+            if keys.is_empty() {
+                continue;
+            }
+            let count = requests.entry(commit.region.clone()).or_default();
+            *count += 1;
+            let stream = |key: &Bytes| self.map.lookup_bytes(key).unwrap().stream.0;
+            samples.extend((*count <= SAMPLES as u64).then(|| LoadSample {
+                keys: keys.into_iter().cloned().collect(),
+                others: others.into_iter().map(stream).collect(),
+                ..commit.clone()
+            }));
+        }
+        StreamLoad {
+            stream: entry.stream.0,
+            requests_per_s: rate * requests.values().sum::<u64>() / drawn.len().max(1) as u64,
+            samples,
+            requests,
+        }
+    }
+
+    fn owner_of(&self, key: &[u8]) -> &str {
+        &self.map.lookup_bytes(key).unwrap().candidates[0].0
     }
 
     fn finish(&mut self) {
@@ -187,10 +228,7 @@ fn nothing_changes_where_it_would_not_help() {
         changes(HOT, &mut |_| put("a", format!("{:09}", rising.next().unwrap()))),
         0
     );
-    let mut wide = |rng: &mut StdRng| LoadSample {
-        last: "z".into(),
-        ..put("a", any_key(rng))
-    };
+    let mut wide = |rng: &mut StdRng| commit("a", vec![any_key(rng).into(), "z".into()]);
     assert_eq!(changes(HOT, &mut wide), 0);
     assert_eq!(
         changes(3, &mut |rng| put("b", any_key(rng))),
@@ -246,27 +284,22 @@ fn the_number_of_ranges_is_limited() {
     assert_eq!(world.owners().len(), 2);
 }
 
-fn table_key(table: u8, index: u8, rng: &mut StdRng) -> bytes::Bytes {
-    let prefix = [0xff, b'S', b't', 0, 0, 0, table, 0, 0, 0, index];
-    [&prefix[..], any_key(rng).as_bytes()].concat().into()
+fn table_key(table: u8, index: u8, rest: &[u8]) -> Bytes {
+    [&[0xff, b'S', b't', 0, 0, 0, table, 0, 0, 0, index], rest]
+        .concat()
+        .into()
 }
 
 /// A write of a row, and of an entry in the index with this number.
 fn row(table: u8, last_index: u8, rng: &mut StdRng) -> LoadSample {
-    let first = table_key(table, 1, rng);
-    LoadSample {
-        last: match last_index {
-            1 => first.clone(),
-            index => table_key(table, index, rng),
-        },
-        first,
-        region: "a".to_owned(),
-    }
+    let keys = (1..=last_index).map(|index| table_key(table, index, any_key(rng).as_bytes()));
+    commit("a", keys.collect())
 }
 
 /// For each border, its table and how many bytes it has within that.
 fn borders_after(mut draw: impl FnMut(&mut StdRng) -> LoadSample) -> Vec<(u32, usize)> {
     let mut world = World::new(&["a1", "a2"]);
+    world.map.cluster_version = ClusterVersion::ELASTIC;
     world.run(2 * MINUTE, HOT, &mut draw);
     let borders = world.map.entries.iter().skip(1);
     let borders = borders.map(|entry| TableKey::parse(entry.keys.start.as_ref()).unwrap());
@@ -274,8 +307,8 @@ fn borders_after(mut draw: impl FnMut(&mut StdRng) -> LoadSample) -> Vec<(u32, u
 }
 
 #[test]
-fn a_table_is_split_at_a_row_if_nothing_else_helps() {
-    assert_eq!(borders_after(|rng| row(1, 1, rng)), [(1, 4 + 6)]);
+fn before_key_sets_a_table_is_split_at_a_row_if_nothing_else_helps() {
+    assert_eq!(borders_after(|rng| row(1, 1, rng)), [(1, 4 + 1)]);
     let two_tables = |rng: &mut StdRng| row(if rng.random_bool(0.42) { 1 } else { 2 }, 1, rng);
     assert_eq!(borders_after(two_tables), [(2, 0)]);
     assert_eq!(
@@ -283,15 +316,36 @@ fn a_table_is_split_at_a_row_if_nothing_else_helps() {
         [],
         "each write needs the index"
     );
+    let few_indexed = |rng: &mut StdRng| row(1, if rng.random_bool(0.08) { 2 } else { 1 }, rng);
+    assert_eq!(borders_after(few_indexed), [(1, 4 + 1)]);
 }
 
 #[test]
-fn a_table_with_an_index_is_split_if_few_writes_change_that() {
-    let indexed = |share: f64| {
-        borders_after(|rng: &mut StdRng| row(1, if rng.random_bool(share) { 2 } else { 1 }, rng))
-    };
-    assert_eq!(indexed(0.08), [(1, 4 + 6)]);
-    assert_eq!(indexed(0.7), []);
+fn pinned_keys_go_to_their_region_and_stay_there() {
+    let table = |table| KeyRange::prefix(table_key(table, 0, &[]).slice(..7).into()).into();
+    let mut world = World::newest(&["a1", "b1"]);
+    world.map = world.map.with_pin(RangeId(1), true).unwrap();
+    world.policy = Policy::new(Balance {
+        enabled: false,
+        ..Balance::default()
+    });
+    let owners =
+        |world: &World| [1, 2, 3, 4].map(|table| world.owner_of(&table_key(table, 1, b"k")).to_owned());
+    for number in [2, 4] {
+        let regions = BTreeMap::from([("b".to_owned(), table(number))]);
+        world.map = world.map.with_regions(&table(number), &regions).unwrap();
+        assert_eq!(world.run(2, 0, own_keys), 1);
+    }
+    assert_eq!(owners(&world), ["a1", "b1", "a1", "b1"]);
+    assert_eq!(world.owners().len(), 2, "one range collects them");
+
+    world.policy = World::new(&[]).policy;
+    world.map.balance.pinned.clear();
+    world.map = world.map.with_regions(&table(4), &BTreeMap::new()).unwrap();
+    let mut both = |rng: &mut StdRng| row(if rng.random() { 2 } else { 4 }, 1, rng);
+    assert_eq!(world.run(2 * MINUTE, 500, &mut both), 1);
+    world.run(10 * MINUTE, 0, both);
+    assert_eq!(owners(&world), ["a1", "b1", "a1", "a1"]);
 }
 
 #[test]

@@ -1,0 +1,153 @@
+//! Finds keys that take about half of the work from the owner of a range, so that few commits need
+//! both halves.
+//!
+//! | candidate | suits |
+//! |---|---|
+//! | the upper half of one index, with the keys that its requests have in the others | tenants, and tables whose writes change no index |
+//! | half of the stripes of all written tables | serial keys, and rows with their index entries |
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use meridian_types::{Key, KeyRange, KeySet, Span, Stripes, TableKey};
+
+use super::sample::{Drawn, LEAST_EVIDENCE, Request, Sample};
+use super::stretches::Points;
+use crate::meter::section;
+
+/// A division is worth its commits across ranges if neither half has more of the work.
+const MAX_SHARE: f64 = 0.8;
+/// So many of the most used indexes are tried.
+const ANCHORS: usize = 3;
+/// How far a bound may be from the middle of an index. The wider one finds that between few tenants.
+const SLACKS: [f64; 2] = [0.05, 0.2];
+/// Schema changes and table locks involve all ranges of a table.
+const DIVIDED_TABLE_COST: f64 = 1.2;
+/// So does every scan of a striped one.
+const STRIPES_COST: f64 = 1.3;
+
+/// The best half of the keys `own`, of those that `is_possible` accepts.
+pub(super) fn half_of(
+    sample: &Sample,
+    own: &KeySet,
+    is_possible: impl Fn(&KeySet) -> bool,
+) -> Option<KeySet> {
+    let [older, newer] = sample.halves();
+    if newer.len() < LEAST_EVIDENCE {
+        return None;
+    }
+    let anchors = anchors(&older).into_iter();
+    let by_anchor = anchors.flat_map(|anchor| SLACKS.map(|slack| following(&older, anchor, slack)));
+    let parts = by_anchor.flatten().chain([stripes(&older)]);
+    let parts = parts.map(|part| part.intersection(own)).filter(is_possible);
+    let shares = parts.map(|part| (larger_share(&newer, &part), part));
+    let costs = shares
+        .filter(|(share, _)| *share <= MAX_SHARE)
+        .map(|(share, part)| (share * cost(&part, own), part));
+    costs.min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, part)| part)
+}
+
+/// The sections whose keys may order the requests. `None` stands for the first key of each.
+fn anchors<'a>(requests: &[Drawn<'a>]) -> Vec<Option<&'a [u8]>> {
+    let mut uses: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for drawn in requests {
+        let sections = drawn.request.keys.iter().filter_map(|key| section(key.as_ref()));
+        for section in BTreeSet::from_iter(sections) {
+            *uses.entry(section).or_default() += 1;
+        }
+    }
+    let mut sections = Vec::from_iter(uses.keys().copied());
+    sections.sort_by_key(|section| Reverse(uses[section]));
+    [None]
+        .into_iter()
+        .chain(sections.into_iter().take(ANCHORS).map(Some))
+        .collect()
+}
+
+/// The keys of the requests that lie in the upper half of the anchor.
+fn following(requests: &[Drawn<'_>], anchor: Option<&[u8]>, slack: f64) -> Option<KeySet> {
+    let key_of = |request: &Request| {
+        let is_anchor = |key: &&Key| anchor.is_none() || section(key.as_ref()) == anchor;
+        request.keys.iter().find(is_anchor).cloned()
+    };
+    let weighed = |drawn: &Drawn<'_>| {
+        let work = drawn.request.work(drawn.request.keys.len());
+        Some((key_of(drawn.request)?, drawn.rate * work))
+    };
+    let median = Points::from_iter(requests.iter().filter_map(weighed)).median(slack)?;
+    let painted = |leaves: &dyn Fn(&Request) -> Option<bool>| -> KeySet {
+        let sides = requests
+            .iter()
+            .filter_map(|drawn| Some((drawn.request, leaves(drawn.request)?)));
+        let points = sides.flat_map(|(request, leaves)| {
+            let gain = if leaves { 1.0 } else { -1.0 };
+            request.keys.iter().map(move |key| (key.clone(), gain))
+        });
+        Points::from_iter(points).stretches().into_iter().collect()
+    };
+    let first = painted(&|request| Some(key_of(request)? >= median));
+    // Requests without the anchor follow most of their keys, and bring their other indexes along.
+    Some(painted(&|request| {
+        let by_anchor = key_of(request).map(|key| key >= median);
+        Some(by_anchor.unwrap_or_else(|| 2 * request.count_in(&first) > request.keys.len()))
+    }))
+}
+
+/// Stripes with about half of the keys, in each table that has one.
+fn stripes(requests: &[Drawn<'_>]) -> KeySet {
+    let (mut tables, mut rates) = (BTreeSet::<KeyRange>::new(), BTreeMap::<u64, f64>::new());
+    for Drawn { rate, request, .. } in requests {
+        for key in &request.keys {
+            if let Some(table) = TableKey::parse(key.as_ref()) {
+                tables.extend(table.striped_keys());
+                *rates.entry(Stripes::of(key.as_ref()).0).or_default() += rate;
+            }
+        }
+    }
+    let mut rates = Vec::from_iter(rates);
+    rates.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let (mut stripes, mut lead) = (Stripes(0), 0.0);
+    for (stripe, rate) in rates {
+        let leaves = lead < 0.0;
+        stripes.0 |= if leaves { stripe } else { 0 };
+        lead += if leaves { rate } else { -rate };
+    }
+    tables.into_iter().map(|keys| Span { keys, stripes }).collect()
+}
+
+/// The share of the present work that the busier of the two ranges would have.
+fn larger_share(requests: &[Drawn<'_>], part: &KeySet) -> f64 {
+    let is_striped = has_stripes(part);
+    let (mut whole, mut halves) = (0.0, [0.0; 2]);
+    for Drawn { rate, request, .. } in requests {
+        let (all, inside) = (request.keys.len(), request.count_in(part));
+        whole += rate * request.work(all);
+        for (half, count) in halves.iter_mut().zip([inside, all - inside]) {
+            if count > 0 || all == 0 || is_striped && request.has_spans {
+                *half += rate * request.work(count);
+            }
+        }
+    }
+    f64::max(halves[0], halves[1]) / whole
+}
+
+pub(super) fn has_stripes(part: &KeySet) -> bool {
+    part.spans().iter().any(|span| span.stripes != Stripes::ALL)
+}
+
+/// What the division of tables costs beyond commits, as a factor.
+fn cost(part: &KeySet, own: &KeySet) -> f64 {
+    let rest = own.difference(part);
+    let begins_in_table = |set: &KeySet| {
+        let starts = set
+            .spans()
+            .iter()
+            .map(|span| TableKey::parse(span.keys.start.as_ref()));
+        starts.flatten().any(|key| !key.rest.is_empty())
+    };
+    match () {
+        () if has_stripes(part) => STRIPES_COST,
+        () if begins_in_table(part) || begins_in_table(&rest) => DIVIDED_TABLE_COST,
+        () => 1.0,
+    }
+}

@@ -10,6 +10,7 @@ use crate::command::faults::{self, FaultsArgs};
 use crate::command::minimum::{self, MinimumArgs};
 use crate::command::overload::{self, OverloadArgs};
 use crate::command::scale::{self, ScaleArgs};
+use crate::command::spread::{self, SpreadArgs};
 use crate::command::sql::{self, SqlArgs};
 use crate::command::watch::{self, WatchArgs};
 use crate::error::Result;
@@ -51,6 +52,8 @@ pub enum Action {
     Scale(ScaleArgs),
     /// Measure how soon ranges follow their load, if each region writes keys of its own.
     Balance(BalanceArgs),
+    /// Measure how an unchanged schema divides among adjudicators, or between regions.
+    Spread(SpreadArgs),
     /// Measure what clients notice while a node, a link, a disk or a query misbehaves.
     Faults(FaultsArgs),
     /// Install the systems to compare with, or list them.
@@ -104,6 +107,7 @@ async fn run_action(action: Action) -> Result<()> {
         Action::Floors(args) => minimum::run(&args).await,
         Action::Scale(args) => scale::run(&args).await,
         Action::Balance(args) => balance::run(&args).await,
+        Action::Spread(args) => spread::run(&args).await,
         Action::Faults(args) => faults::run(&args).await,
         Action::Peers(PeersAction::Install(args)) => {
             let results = args.programs().install().await;

@@ -10,6 +10,7 @@ pub mod overload;
 mod result;
 pub mod running;
 pub mod scale;
+pub mod spread;
 pub mod sql;
 mod turns;
 pub mod watch;

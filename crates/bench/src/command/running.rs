@@ -62,11 +62,15 @@ impl RunningSystems {
         if systems.is_empty() {
             return Err(Error::Usage("no system can be measured".to_owned()));
         }
-        Ok(Self {
+        Ok(Self::of(systems, regions, dir))
+    }
+
+    pub(super) fn of(systems: Vec<Box<dyn System>>, regions: Regions, dir: TempDir) -> Self {
+        Self {
             systems,
             regions,
             dir,
-        })
+        }
     }
 
     /// Stops the systems and removes their files.

@@ -13,6 +13,7 @@ use crate::measure::{LoadOptions, Measured, ResourceUsage, measure};
 use crate::output::{note, note_errors, print};
 use crate::report::json_line;
 use crate::system::{Regions, System};
+use crate::workload::sql::tpcc::Terminal;
 use crate::workload::sql::{Isolation, SqlSize, SqlWorkload, Variables, tpcc};
 use crate::workload::{DataSize, Workload};
 
@@ -22,6 +23,8 @@ pub(super) enum Work {
     Keys(Workload, DataSize),
     Sql(SqlWorkload, SqlSize),
     Tpcc(Isolation, Variables),
+    /// Only new orders, with all lines from the client's warehouse.
+    LocalOrders(Isolation, Variables),
 }
 
 impl Work {
@@ -30,15 +33,34 @@ impl Work {
             Self::Keys(workload, _) => workload.name(),
             Self::Sql(workload, _) => workload.name(),
             Self::Tpcc(isolation, _) => tpcc::name(isolation),
+            Self::LocalOrders(..) => "local-new-order",
         }
     }
 
-    async fn measure(self, system: &dyn System, regions: &Regions, load: LoadOptions) -> Result<Measured> {
+    pub(super) async fn measure(
+        self,
+        system: &dyn System,
+        regions: &Regions,
+        load: LoadOptions,
+    ) -> Result<Measured> {
         let of_clients = regions.of_clients();
         let measured = match self {
             Self::Keys(workload, size) => measure(system, &of_clients, workload, size, load).await?,
             Self::Sql(workload, size) => measure_sql(system, &of_clients, workload, size, load).await?,
-            Self::Tpcc(isolation, size) => measure_tpcc(system, &of_clients, isolation, size, load).await?,
+            Self::Tpcc(isolation, size) => {
+                measure_tpcc(system, &of_clients, isolation, size, Terminal::draw, load).await?
+            }
+            Self::LocalOrders(isolation, size) => {
+                measure_tpcc(
+                    system,
+                    &of_clients,
+                    isolation,
+                    size,
+                    Terminal::draw_local_order,
+                    load,
+                )
+                .await?
+            }
         };
         if matches!(self, Self::Keys(Workload::Bank, _)) {
             check_bank(system, regions).await?;

@@ -21,6 +21,7 @@ use super::routes::{Routes, address_per_region, free_address};
 use crate::error::{Error, Result};
 
 const CONFIG: &str = "cluster.toml";
+const ACTIVE_ROLES: &str = r#""journal", "adjudicator", "storage", "query", "router""#;
 
 pub(crate) struct Servers {
     kind: SystemKind,
@@ -90,17 +91,20 @@ impl Servers {
 
     /// Lets another node join region `a`, and waits until it is ready. Not with TLS.
     pub(crate) async fn join(&mut self, name: &str) -> Result<()> {
+        self.join_with(name, ACTIVE_ROLES, Some(free_address()?)).await
+    }
+
+    /// The same with only these roles, as a configuration lists them.
+    pub(crate) async fn join_as(&mut self, name: &str, roles: &str) -> Result<()> {
+        self.join_with(name, roles, None).await
+    }
+
+    async fn join_with(&mut self, name: &str, roles: &str, sql: Option<SocketAddr>) -> Result<()> {
         let first = self.options.dir.join(CONFIG);
         let text = std::fs::read_to_string(&first).map_err(Error::io("read the configuration", &first))?;
         let shared = text.split("[[node]]").next().unwrap_or_default();
         let address = free_address()?;
-        let own = node_section(
-            name,
-            Region::A,
-            address,
-            Some(free_address()?),
-            &self.options.meridian,
-        );
+        let own = node_section(name, Region::A, roles, address, sql, &self.options.meridian);
         let config = self.options.dir.join(format!("{name}.toml"));
         write(&config, &format!("{shared}{own}"))?;
         let listening = self.nodes.place(name, Region::A, address).await?;
@@ -255,7 +259,12 @@ fn configuration(regions: &Regions, options: &MeridianOptions, addresses: &Addre
     }
     for (zone, address) in &addresses.nodes {
         let sql = addresses.sql.get(zone).copied();
-        text += &node_section(zone.node(), region_of(*zone, options), *address, sql, options);
+        let region = region_of(*zone, options);
+        let roles = match region {
+            Region::W => r#""journal""#,
+            Region::A | Region::B => ACTIVE_ROLES,
+        };
+        text += &node_section(zone.node(), region, roles, *address, sql, options);
     }
     text
 }
@@ -263,6 +272,7 @@ fn configuration(regions: &Regions, options: &MeridianOptions, addresses: &Addre
 fn node_section(
     name: &str,
     region: Region,
+    roles: &str,
     address: SocketAddr,
     sql: Option<SocketAddr>,
     options: &MeridianOptions,
@@ -275,10 +285,6 @@ fn node_section(
         .filter(|setting| !setting.starts_with(CLUSTER_SETTING));
     let settings = of_nodes.map(|setting| format!("settings.{setting}\n"));
     let settings: String = engine.into_iter().chain(settings).collect();
-    let roles = match region {
-        Region::W => r#""journal""#,
-        Region::A | Region::B => r#""journal", "adjudicator", "storage", "query", "router""#,
-    };
     let (sql_role, sql_address) = match sql {
         Some(address) => (r#", "sql""#, format!("postgres = \"{address}\"\n")),
         None => ("", String::new()),

@@ -29,6 +29,8 @@ struct State {
     rng: StdRng,
     began: Instant,
     regions: BTreeMap<String, Reservoir>,
+    /// The written and checked keys and spans of all requests so far.
+    keys: usize,
     /// The last complete interval.
     last: StreamLoad,
 }
@@ -49,13 +51,17 @@ impl Meter {
             rng,
             began: Instant::now(),
             regions: BTreeMap::new(),
+            keys: 0,
             last,
         }))
     }
 
     /// Counts a request from this region. Each of those has the same chance to be in the sample.
     pub(crate) fn count(&self, work: &CommitWork, region: &str) {
-        let State { rng, regions, .. } = &mut *self.0.lock();
+        let State {
+            rng, regions, keys, ..
+        } = &mut *self.0.lock();
+        *keys += work.written.len() + work.reads.len() + work.deleted.len();
         let own = match regions.get_mut(region) {
             Some(own) => own,
             None => regions.entry(region.to_owned()).or_default(),
@@ -66,6 +72,10 @@ impl Meter {
         } else if let Some(replaced) = own.samples.get_mut(rng.random_range(0..own.requests)) {
             *replaced = sample(work, region);
         }
+    }
+
+    pub(crate) fn checked_keys(&self) -> u64 {
+        self.0.lock().keys as u64
     }
 
     pub(crate) fn end_interval(&self) {

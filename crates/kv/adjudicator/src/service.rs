@@ -387,6 +387,13 @@ impl Service for AdjudicatorService {
         let figures = [
             (figure::QUEUED_REQUESTS, queued as u64),
             ("log_ahead_ms", ahead_ms),
+            (
+                "checked_keys",
+                handles
+                    .iter()
+                    .map(|(_, handle)| handle.meter.checked_keys())
+                    .sum(),
+            ),
         ];
         ServiceStatus {
             role: ROLE.to_owned(),

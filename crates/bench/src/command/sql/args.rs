@@ -7,8 +7,10 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 
 use super::super::args::{CommonArgs, RoundsArgs, seconds};
+use super::super::turns::Work;
 use crate::measure::sql::queries::Limits;
 use crate::system::SystemKind;
+use crate::workload::Workload;
 use crate::workload::sql::{Isolation, SqlSize, SqlWorkload, Suite, Variables, tpcc};
 
 /// With pgbench's largest scale here, the numbers of accounts are still integers of 32 bits.
@@ -97,6 +99,17 @@ impl SqlArgs {
             Choice::Operation(workload) => Some(*workload),
             Choice::Tpcc(_) | Choice::Suite(_) => None,
         })
+    }
+
+    /// The chosen workloads that clients repeat.
+    pub(in crate::command) fn work(&self) -> Vec<Work> {
+        let work = |choice: &Choice| match *choice {
+            Choice::Operation(SqlWorkload::Get) => Some(Work::Keys(Workload::Get, self.common.data_size())),
+            Choice::Operation(workload) => Some(Work::Sql(workload, self.size())),
+            Choice::Tpcc(isolation) => Some(Work::Tpcc(isolation, self.variables())),
+            Choice::Suite(_) => None,
+        };
+        self.workload.iter().filter_map(work).collect()
     }
 
     /// Whether TPC-C is chosen, at any level.

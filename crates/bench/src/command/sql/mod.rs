@@ -10,14 +10,12 @@ pub use suites::measure_suites;
 
 use super::result::{WorkloadResult, table};
 use super::running::RunningSystems;
-use super::turns::{Work, in_turns, show_result};
+use super::turns::{in_turns, show_result};
 use crate::error::{Error, Result};
-use crate::measure::sql::load_tables;
-use crate::measure::sql::scripts::load;
 use crate::measure::sql::tpcc::check_tpcc;
+use crate::measure::sql::{load_tables, scripts};
 use crate::output::{note, print};
-use crate::system::{MeridianOptions, SystemKind};
-use crate::workload::Workload;
+use crate::system::{MeridianOptions, System, SystemKind};
 use crate::workload::sql::{SqlWorkload, tpcc};
 
 /// The systems that serve SQL to everyone who connects.
@@ -83,18 +81,24 @@ pub async fn start(args: &SqlArgs) -> Result<RunningSystems> {
     };
     let most_clients = args.rounds.most_clients();
     let running = RunningSystems::start_with(&args.systems, &args.common, most_clients, meridian).await?;
-    let operations: Vec<SqlWorkload> = args.operations().collect();
     for system in &running.systems {
-        if !operations.is_empty() {
-            note(&format!("{}: creating the tables", system.kind()));
-            load_tables(system.as_ref(), &operations, args.size()).await?;
-        }
-        if args.has_tpcc() {
-            note(&format!("{}: loading {}", system.kind(), tpcc::TABLES.name));
-            load(system.as_ref(), tpcc::NAME, tpcc::TABLES, args.variables()).await?;
-        }
+        load(system.as_ref(), args).await?;
     }
     Ok(running)
+}
+
+/// Creates the tables of the chosen workloads, except for suites.
+pub(super) async fn load(system: &dyn System, args: &SqlArgs) -> Result<()> {
+    let operations: Vec<SqlWorkload> = args.operations().collect();
+    if !operations.is_empty() {
+        note(&format!("{}: creating the tables", system.kind()));
+        load_tables(system, &operations, args.size()).await?;
+    }
+    if args.has_tpcc() {
+        note(&format!("{}: loading {}", system.kind(), tpcc::TABLES.name));
+        scripts::load(system, tpcc::NAME, tpcc::TABLES, args.variables()).await?;
+    }
+    Ok(())
 }
 
 /// Makes all measurements of throughput, and passes each result to `show` when it is complete.
@@ -107,13 +111,7 @@ pub async fn measure_all(
     mut show: impl FnMut(&WorkloadResult),
 ) -> Result<Vec<WorkloadResult>> {
     let (mut results, mut number) = (Vec::new(), 0);
-    for choice in &args.workload {
-        let work = match *choice {
-            Choice::Operation(SqlWorkload::Get) => Work::Keys(Workload::Get, args.common.data_size()),
-            Choice::Operation(workload) => Work::Sql(workload, args.size()),
-            Choice::Tpcc(isolation) => Work::Tpcc(isolation, args.variables()),
-            Choice::Suite(_) => continue,
-        };
+    for work in args.work() {
         for clients in &args.rounds.clients {
             let load = args.rounds.load(*clients, args.common.seed, number);
             let measured = in_turns(running, work, args.rounds.rounds, load).await?;

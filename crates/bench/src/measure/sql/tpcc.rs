@@ -18,6 +18,8 @@ use crate::workload::sql::tpcc::{self, Customer, DISTRICTS, District, Line, Term
 use crate::workload::sql::{Isolation, Step, Variables};
 
 type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
+/// Chooses a client's next transaction.
+pub type Draw = fn(&mut Terminal) -> (District, Transaction);
 
 /// Runs clients in all of these regions concurrently. The regions share out the warehouses, if
 /// their number allows it.
@@ -29,6 +31,7 @@ pub async fn measure_tpcc(
     regions: &[Option<Region>],
     isolation: Isolation,
     size: Variables,
+    draw: Draw,
     load: LoadOptions,
 ) -> Result<Measured> {
     let mut by_region = Vec::new();
@@ -39,7 +42,7 @@ pub async fn measure_tpcc(
         let clients = addresses.map(async |(address, index)| {
             let terminal = Terminal::new(size, load.seed, load.number, index);
             let session = connect_with(*address, isolation).await?;
-            let client = TpccClient::prepare(session, size, terminal).await?;
+            let client = TpccClient::prepare(session, size, terminal, draw).await?;
             Ok::<_, Error>(Box::new(client) as Box<dyn Worker>)
         });
         by_region.push(try_join_all(clients).await?);
@@ -74,11 +77,12 @@ struct TpccClient {
     session: SqlSession,
     statements: BTreeMap<String, Statement>,
     terminal: Terminal,
+    draw: Draw,
 }
 
 impl Worker for TpccClient {
     fn run_one(&mut self) -> BoxFuture<'_, Result<Success, Failure>> {
-        let (district, transaction) = self.terminal.draw();
+        let (district, transaction) = (self.draw)(&mut self.terminal);
         let this = &*self;
         async move { until_committed(&this.session, true, || this.attempt(district, &transaction)).await }
             .boxed()
@@ -86,7 +90,7 @@ impl Worker for TpccClient {
 }
 
 impl TpccClient {
-    async fn prepare(session: SqlSession, size: Variables, terminal: Terminal) -> Result<Self> {
+    async fn prepare(session: SqlSession, size: Variables, terminal: Terminal, draw: Draw) -> Result<Self> {
         session.use_schema(tpcc::NAME).await?;
         let steps = tpcc::STATEMENTS
             .blocks(size)
@@ -98,6 +102,7 @@ impl TpccClient {
             session,
             statements: statements.into_iter().collect(),
             terminal,
+            draw,
         })
     }
 

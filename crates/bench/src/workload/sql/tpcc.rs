@@ -126,6 +126,18 @@ impl Terminal {
         (district, transaction)
     }
 
+    /// A new order whose lines all exist, and are supplied by its own warehouse.
+    pub fn draw_local_order(&mut self) -> (District, Transaction) {
+        let warehouse = self.warehouse;
+        let is_local = |line: &Line| line.supplier == warehouse && line.item != UNKNOWN_ITEM;
+        loop {
+            let order = self.new_order();
+            if matches!(&order, Transaction::NewOrder { lines, .. } if lines.iter().all(is_local)) {
+                return (self.district_of(warehouse), order);
+            }
+        }
+    }
+
     fn new_order(&mut self) -> Transaction {
         let count = self.random.random_range(5..=15);
         let mut lines: Vec<Line> = (0..count).map(|_| self.line()).collect();

@@ -78,6 +78,7 @@ impl Journal {
         );
         state.figures.groups += 1;
         state.figures.records += records.len() as u64;
+        state.figures.written_bytes += locations.iter().map(|at| u64::from(at.len)).sum::<u64>();
         let done: Vec<PendingMessage> = state.pending.drain(..messages).collect();
         // Cuts are rare. Without one, the queued decisions need not be searched for each record.
         let has_cuts = queued(state).any(|decision| decision.undo.has_removed());

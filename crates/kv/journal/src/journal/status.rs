@@ -18,6 +18,8 @@ pub struct Figures {
     pub groups: u64,
     /// Records written.
     pub records: u64,
+    /// Their size.
+    pub written_bytes: u64,
     /// The size of the log on disk in bytes, as of the last look.
     pub log_bytes: u64,
     /// The size of the files `replaced-*` in bytes, as of the last look.
@@ -164,6 +166,7 @@ impl Journal {
                 figure::APPEND_CONNECTIONS.to_owned(),
                 state.connections.len() as u64,
             ),
+            ("written_bytes".to_owned(), state.figures.written_bytes),
             (figure::LOG_BYTES.to_owned(), state.figures.log_bytes),
             (figure::REPLACED_BYTES.to_owned(), state.figures.replaced_bytes),
             (

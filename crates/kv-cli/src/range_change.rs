@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus, RangeMove};
-use meridian_client::{Client, Key, RangeChange};
+use meridian_client::{Client, Key, KeyRange, RangeChange};
 use meridian_health::ranges::{self, View};
+use meridian_health::status::services;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::{Code, Failure};
@@ -84,8 +85,7 @@ async fn is_complete(client: &Client, change: &RangeChange, nodes: &[NodeStatus]
     let mut views = ranges::best_views(nodes);
     // Stream 0 holds the range map and no keys.
     views.retain(|view| view.range.stream != 0);
-    views.sort_by_key(|view| &view.range.start);
-    if !cover_each_key_once(&views) {
+    if !is_one_map(&views, nodes) {
         return Ok(false);
     }
     match change {
@@ -118,11 +118,16 @@ async fn stays_unused(client: &Client, range: &OwnedRangeStatus) -> bool {
         .is_err_and(|error| Failure::from(error).code == Code::Failed)
 }
 
-/// While adjudicators learn a new map, the ranges that they report overlap or leave gaps.
-fn cover_each_key_once(sorted: &[View<'_>]) -> bool {
-    sorted.first().is_some_and(|first| first.range.start.is_empty())
-        && sorted.last().is_some_and(|last| last.range.end.is_empty())
-        && sorted
-            .windows(2)
-            .all(|pair| !pair[0].range.end.is_empty() && pair[0].range.end == pair[1].range.start)
+/// While adjudicators learn a new map, the ranges that they report leave gaps, or are of two maps.
+/// Bounds may overlap in one map too, because a range need not be contiguous.
+fn is_one_map(views: &[View<'_>], nodes: &[NodeStatus]) -> bool {
+    let bounds = Vec::from_iter(views.iter().map(|view| KeyRange {
+        start: Key(view.range.start.clone()),
+        end: Some(Key(view.range.end.clone())).filter(|end| !end.0.is_empty()),
+    }));
+    let reports = |ranges: &[OwnedRangeStatus], view: &View<'_>| {
+        ranges.iter().any(|range| range.stream == view.range.stream)
+    };
+    KeyRange::all().first_outside(bounds.iter().collect()).is_none()
+        && services(nodes).any(|(_, service)| views.iter().all(|view| reports(&service.ranges, view)))
 }

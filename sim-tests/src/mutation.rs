@@ -188,6 +188,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::LostRegion => "R34: the replicas of a lost region are given up",
         Rule::Successors => "R31: a node is decommissioned although no other can do its work",
         Rule::EmptyJoin => "placement: a node joins with a replica of all keys, although shards have split",
+        Rule::MergedPositions => "R34: a merged replica lacks the entries between its sources' checkpoints",
         Rule::TrimEarly => "journal: entries are trimmed that no checkpoint holds yet",
         Rule::CacheNewest => {
             "storage: the cache takes the newest version of a snapshot for the newest of all"

@@ -16,6 +16,7 @@ impl Shared {
     }
 
     /// Whether all replicas are active and on living nodes, and every shard has enough of its own.
+    /// Shards that were cut must have merged.
     pub fn is_placed(&self) -> bool {
         let Some(placing) = &self.plan.placing else {
             return true;
@@ -33,6 +34,7 @@ impl Shared {
         let living: BTreeMap<_, _> = living.map(|node| (&node.name, &node.region)).collect();
         let regions: BTreeSet<_> = living.values().collect();
         replicas.iter().all(is_settled)
+            && (placing.cuts.is_empty() || shards.len() == 1)
             && shards.iter().all(|keys| {
                 let holders = || replicas.iter().filter(move |replica| replica.keys == *keys);
                 holders().count() >= placing.settings.replicas.min(living.len())

@@ -54,6 +54,8 @@ const PATHS: &[(&str, u64)] = &[
     ("complete-merge", 24),
     ("restore-of-parts", 24),
     ("restore", 24),
+    ("union", 100),
+    ("union-replayed", 300),
     ("hedged-read", 24),
     ("disk-full-refusal", 100),
     ("read-rerouted", 200),

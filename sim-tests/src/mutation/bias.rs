@@ -58,6 +58,7 @@ impl Mutation {
             Self::Rule(Rule::ReplicaSuccessors) => {
                 ("trimming, shards move over a slow network", storage::moving)
             }
+            Self::Rule(Rule::MergedPositions) => ("shards merge, storage restarts", storage::merging),
             Self::Rule(Rule::ReportVersion) => (
                 "a storage node joins and fails, and a journal node does not hear of it",
                 storage::unheard,

@@ -24,6 +24,7 @@
 //! | 3 in 10 | nodes join, and an operator tries to decommission any that is neither a journal node nor known to clients |
 //! | every fourth | journal nodes join and leave, and some die for good while leaving. Half of these clusters begin with one journal node. After healing, the groups must be complete and at rest |
 //! | every third | shards split and move. In some a storage node dies for good, often with a journal node; trimming must resume |
+//! | every ninth | a host splits small shards, which must merge again: a `union` of checkpoints, `union-replayed` from the journal |
 //! | half | the balancer acts within seconds |
 
 mod archive;
@@ -332,6 +333,9 @@ impl Plan {
             plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
             if plan.may_place() {
                 plan.place(&mut part("shard placement"));
+                if seed % 9 == 4 {
+                    plan.merge_shards();
+                }
             }
             plan.choose_sql_feature(&mut part("sql feature"));
             if sql::has_partitions(seed) {

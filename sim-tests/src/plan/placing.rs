@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use meridian::config::PlacementSettings;
+use meridian_types::Key;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Faults, Plan, Shards, pick};
+use super::{Faults, Plan, Ranges, Shards, pick};
 use crate::cluster::Role;
 
 /// How the cluster places its shards.
@@ -20,6 +21,8 @@ pub struct Placing {
     pub deaths: Option<(Vec<String>, Duration)>,
     /// There is no other fault than the loss of regions, so no replica may be given up.
     pub loses_only_regions: bool,
+    /// The keys at which shards are split on purpose. All are small enough to merge again.
+    pub cuts: Vec<Key>,
 }
 
 impl Plan {
@@ -58,6 +61,7 @@ impl Plan {
             replace_after: Duration::from_millis(*pick(rng, &[1_000, 2_500])),
             deaths: None,
             loses_only_regions: false,
+            cuts: Vec::new(),
         });
         // Every eighth seed has the faults of one recovery.
         if self.growth.is_none() && self.seed % 8 != 6 {
@@ -67,6 +71,32 @@ impl Plan {
                 _ => {}
             }
         }
+    }
+
+    /// Lets shards merge as soon as they were split. New replicas need checkpoints, because the
+    /// journal is trimmed.
+    pub fn merge_shards(&mut self) {
+        let Some(placing) = &mut self.placing else {
+            return;
+        };
+        placing.cuts = Ranges::borders_of(&self.clients, self.keys);
+        placing.settings = PlacementSettings {
+            max_shard_bytes: 1 << 30,
+            min_shard_bytes: 1 << 28,
+            busy_operations_per_s: 1_000_000,
+            interval_ms: 500,
+            ..placing.settings
+        };
+        self.trim_min_age_ms.get_or_insert(1_000);
+        self.segment_bytes = self.segment_bytes.min(8 << 10);
+        self.checkpoints.0 = self.checkpoints.0.min(Duration::from_secs(1));
+    }
+
+    /// Whether a host splits shards.
+    pub fn cuts_shards(&self) -> bool {
+        self.placing
+            .as_ref()
+            .is_some_and(|placing| !placing.cuts.is_empty())
     }
 
     /// Kills the fourth storage node for good, and often a journal node with it, as if they shared

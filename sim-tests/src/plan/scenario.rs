@@ -129,6 +129,7 @@ fn placing(shard_bytes: u64) -> Placing {
         replace_after: Duration::from_secs(600),
         deaths: None,
         loses_only_regions: false,
+        cuts: Vec::new(),
     }
 }
 

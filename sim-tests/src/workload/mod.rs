@@ -6,6 +6,8 @@ mod bank;
 mod call;
 mod connector;
 mod counters;
+mod cutter;
+mod divisions;
 mod inserts;
 mod ledger;
 mod lists;
@@ -189,6 +191,7 @@ impl Workload {
         names.extend(shared.plan.has_planned_changes().then(|| OPERATOR.to_owned()));
         names.extend((shared.plan.scenario == Some(Scenario::RoundTrips)).then(|| OPERATOR.to_owned()));
         names.extend(sql.map(|_| sql::HOST.to_owned()));
+        names.extend(shared.plan.cuts_shards().then(|| cutter::NAME.to_owned()));
         names.extend(resender);
         names.extend(adders);
         names.extend(shared.plan.random_joins().map(|_| members::NAME.to_owned()));
@@ -251,6 +254,9 @@ impl Workload {
                 OPERATOR,
                 planned::split(shared.clone(), self.control.clone(), borders),
             );
+        }
+        if shared.plan.cuts_shards() {
+            sim.client(cutter::NAME, cutter::run(shared.clone(), self.control.clone()));
         }
         if let Some(joins) = shared.plan.random_joins().cloned() {
             sim.client(

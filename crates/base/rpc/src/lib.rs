@@ -30,6 +30,7 @@ pub mod journals;
 pub mod listen;
 pub mod locks;
 pub mod lost_commits;
+pub mod map_change;
 pub mod members;
 pub mod meta;
 pub mod metered;

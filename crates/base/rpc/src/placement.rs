@@ -34,7 +34,9 @@ impl From<&Placement> for MapPlacement {
             node: node.0.clone(),
             replicas: replicas.iter().map(replica).collect(),
         });
+        let merged = borders.iter().filter(|key| !placement.borders.contains(**key));
         Self {
+            merged: merged.map(|key| number(key)).collect(),
             nodes: nodes.collect(),
             borders: borders.iter().map(|key| key.0.clone()).collect(),
             last_id: placement.last_id.0,
@@ -60,10 +62,13 @@ impl TryFrom<MapPlacement> for Placement {
                 ))),
             }
         });
+        let nodes = nodes.collect::<KvResult<_>>()?;
+        let numbered = (1..).zip(borders);
+        let borders = numbered.filter(|(number, _)| !placement.merged.contains(number));
         Ok(Self {
-            nodes: nodes.collect::<KvResult<_>>()?,
+            nodes,
             last_id: ReplicaId(placement.last_id),
-            borders: borders.into_iter().collect(),
+            borders: borders.map(|(_, key)| key).collect(),
         })
     }
 }
@@ -105,6 +110,10 @@ fn step_to_wire(step: &PlacementStep) -> internal::PlacementStep {
             wire.start = key.0.clone();
             (Kind::Split, None, None)
         }
+        PlacementStep::Merge(key) => {
+            wire.start = key.0.clone();
+            (Kind::Merge, None, None)
+        }
         PlacementStep::Add(node, keys) => {
             (wire.start, wire.end) = range_to_bytes(keys.clone());
             (Kind::Add, Some(node), None)
@@ -130,6 +139,7 @@ impl TryFrom<ChangePlacement> for PlacementChange {
             let (kind, node, id) = (step.kind(), NodeName(step.node), ReplicaId(step.replica));
             Ok(match kind {
                 Kind::Split => PlacementStep::Split(Key(step.start)),
+                Kind::Merge => PlacementStep::Merge(Key(step.start)),
                 Kind::Add => PlacementStep::Add(node, range_from_bytes(step.start, step.end)),
                 Kind::Activate => PlacementStep::Activate(node, id),
                 Kind::Leave => PlacementStep::Leave(node, id),
@@ -179,6 +189,10 @@ mod tests {
             \x12\x03\x0a\x01t\x18\x07";
         assert_eq!(decode(stored), Ok(members.clone()));
         assert_eq!(encode(&members), stored);
+
+        let mut merged = members;
+        merged.placement.borders.remove(&Key::from("f"));
+        assert_eq!(decode(&encode(&merged)), Ok(merged));
     }
 
     #[test]
@@ -186,6 +200,7 @@ mod tests {
         let (node, id) = (|| NodeName::from("s"), ReplicaId(4));
         let steps = vec![
             PlacementStep::Split("k".into()),
+            PlacementStep::Merge("k".into()),
             PlacementStep::Add(node(), KeyRange::prefix("k".into())),
             PlacementStep::Activate(node(), id),
             PlacementStep::Leave(node(), id),

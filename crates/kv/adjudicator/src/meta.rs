@@ -1,12 +1,11 @@
 //! Asks for changes of the range map, and keeps up the meta stream that holds the map.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_rpc::internal::meta_client::MetaClient;
 use meridian_rpc::internal::{ChangeRequest, StreamState};
-use meridian_types::{ChangeRefused, NodeName, RangeMap, StreamId};
+use meridian_rpc::map_change;
+use meridian_types::{ChangeRefused, RangeMap, StreamId};
 use tokio::sync::oneshot;
 
 use crate::context::Context;
@@ -18,39 +17,14 @@ use crate::request::Question;
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often to check it otherwise.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long one node may take to answer a change: the meta stream may need a takeover first.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks one adjudicator after another until the change is made. Otherwise returns the last refusal,
-/// or `None` if no owner of the meta stream has answered.
+/// See [`map_change::request`].
 pub(crate) async fn request_change(
     ctx: &Context,
     map: &RangeMap,
     request: ChangeRequest,
 ) -> Option<Result<(), ChangeRefused>> {
-    let mut refusal = None;
-    let mut known: Vec<NodeName> = map.adjudicators().into_iter().cloned().collect();
-    let mut open = VecDeque::from(known.clone());
-    while let Some(node) = open.pop_front() {
-        let mut client = MetaClient::new(ctx.env.network.transport(&node));
-        match tokio::time::timeout(CHANGE_TIMEOUT, client.change(request.clone())).await {
-            Ok(Ok(answer)) if answer.get_ref().version > 0 => return Some(Ok(())),
-            Ok(Ok(answer)) if !answer.get_ref().refused.is_empty() => {
-                refusal = Some(ChangeRefused(answer.into_inner().refused))
-            }
-            // A node that is joining or leaving is not in the map, but may own the meta stream.
-            Ok(Ok(answer)) if !answer.get_ref().owner.is_empty() => {
-                let owner = NodeName(answer.into_inner().owner);
-                if !known.contains(&owner) {
-                    known.push(owner.clone());
-                    open.push_front(owner);
-                }
-            }
-            // No node owns the meta stream yet, or this one does not answer.
-            _ => {}
-        }
-    }
-    refusal.map(Err)
+    map_change::request(&ctx.env.network, map, request).await
 }
 
 /// Takes the meta stream over when no journal node knows how much of its log is committed.

@@ -34,8 +34,9 @@ pub struct Config {
     /// and makes them look up addresses again. A session whose client ignores the request is cut 5
     /// minutes later, when no transaction can be open in it.
     pub max_connection_age_ms: u64,
-    /// How long a node must be silent before others take over its data, in milliseconds. Below a
-    /// minute, idle nodes keep reporting at their full rate.
+    /// How long a node must be silent before others take over its data, and shards must stay small
+    /// before they merge, in milliseconds. Below a minute, idle nodes keep reporting at their full
+    /// rate.
     pub replace_after_ms: u64,
     /// Raise the cluster version without an operator, unless an older program answers: the cluster
     /// was created by this program. Not read from the file.

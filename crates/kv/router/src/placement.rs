@@ -7,6 +7,7 @@
 
 mod balance;
 mod layout;
+mod merge;
 mod policy;
 mod region;
 mod settings;
@@ -89,6 +90,9 @@ async fn round(router: &Arc<Router>, watch: &mut Watch) -> usize {
         survey.lost.remove(&status.region);
     }
     let decision = policy::decide(&members, &survey, &router.config.placement);
+    if router.map.borrow().cluster_version >= ClusterVersion::SHARD_MERGES {
+        watch.note_small(decision.small, Instant::now());
+    }
     if decision.steps.is_empty() {
         return decision.under_replicated;
     }
@@ -133,7 +137,8 @@ fn joins_empty(members: &Members, node: &Member, settings: &PlacementSettings) -
     if !node.is_placed() || placed().next().is_none() {
         return false;
     }
-    if !members.placement.borders.is_empty() {
+    let mut replicas = members.placement.nodes.values().flatten();
+    if !members.placement.borders.is_empty() || replicas.any(|replica| replica.keys != KeyRange::all()) {
         // No replica has all keys. Without placement, it can still be an heir in its region.
         return settings.enabled || placed().any(|other| other.region == node.region);
     }

@@ -79,8 +79,8 @@ pub(crate) enum HistoryMatch {
 /// Compares applied entries with the journal nodes.
 #[derive(Clone)]
 pub(crate) struct JournalHistory {
-    network: Network,
-    journals: JournalNodes,
+    pub network: Network,
+    pub journals: JournalNodes,
 }
 
 impl JournalHistory {

@@ -1,17 +1,19 @@
 //! Finds the replicas from whose checkpoints another one can be restored.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use meridian_rpc::Env;
-use meridian_types::{MemberState, NodeName, Replica, ReplicaId};
+use meridian_types::{ClusterVersion, KeyRange, MemberState, NodeName, Replica, ReplicaId};
 
 use crate::shared::Shared;
 
-/// A replica that holds all keys of another one.
+/// A replica that holds keys of another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
     pub node: NodeName,
     pub replica: ReplicaId,
+    pub is_active: bool,
 }
 
 impl fmt::Display for Source {
@@ -23,18 +25,16 @@ impl fmt::Display for Source {
     }
 }
 
-/// Those of the own node first, then those of its region, then the others. Replicas that are not
-/// active come last: they may have no checkpoint, or be about to go.
-pub(crate) fn of(shared: &Shared, env: &Env) -> Vec<Source> {
+/// Those with all of these keys: of the own node first, then those of its region, then the others.
+/// Replicas that are not active come last: they may have no checkpoint, or be about to go.
+pub(crate) fn of(keys: &KeyRange, shared: &Shared, env: &Env) -> Vec<Source> {
     let (map, config) = (shared.owners.map(), &shared.config);
     let Some(members) = map.members.stored() else {
-        let peers = config
-            .peers
-            .iter()
-            .filter(|peer| peer.keys.includes(&config.keys));
+        let peers = config.peers.iter().filter(|peer| peer.keys.includes(keys));
         let sources = peers.map(|peer| Source {
             node: peer.name.clone(),
             replica: ReplicaId::CONFIGURED,
+            is_active: true,
         });
         return sources.collect();
     };
@@ -43,7 +43,7 @@ pub(crate) fn of(shared: &Shared, env: &Env) -> Vec<Source> {
         replica.state == MemberState::Active || members.placement.nodes.contains_key(&replica.node)
     };
     let mut replicas = members.replicas();
-    replicas.retain(|replica| is_other(replica) && runs(replica) && replica.keys.includes(&config.keys));
+    replicas.retain(|replica| is_other(replica) && runs(replica) && replica.keys.includes(keys));
     replicas.sort_by_key(|replica| {
         let is_far = members
             .nodes
@@ -59,6 +59,26 @@ pub(crate) fn of(shared: &Shared, env: &Env) -> Vec<Source> {
     let sources = replicas.into_iter().map(|replica| Source {
         node: replica.node,
         replica: replica.id,
+        is_active: replica.state == MemberState::Active,
     });
     sources.collect()
+}
+
+/// The replica's keys, cut at the bounds of placed replicas. Empty unless shards are merging or
+/// splitting: each piece can then come from another source.
+pub(crate) fn pieces(shared: &Shared) -> Vec<KeyRange> {
+    let (map, keys) = (shared.owners.map(), &shared.config.keys);
+    let replicas = map.members.placement.nodes.values().flatten();
+    let bounds = replicas.flat_map(|replica| replica.keys.end.iter().chain([&replica.keys.start]));
+    let mut cuts = BTreeSet::from_iter(bounds.cloned());
+    cuts.retain(|cut| *cut > keys.start && keys.contains(cut.as_ref()));
+    if cuts.is_empty() || map.cluster_version < ClusterVersion::SHARD_MERGES {
+        return Vec::new();
+    }
+    let starts = [keys.start.clone()].into_iter().chain(cuts.clone());
+    let ends = cuts.into_iter().map(Some).chain([keys.end.clone()]);
+    starts
+        .zip(ends)
+        .map(|(start, end)| KeyRange { start, end })
+        .collect()
 }

@@ -32,7 +32,7 @@ pub struct AgreedSettings {
     pub retention_s: u64,
     /// When ranges move, split and merge by themselves.
     pub balance: Balance,
-    /// How shards are split, and spread over the storage nodes.
+    /// How shards are split, merged, and spread over the storage nodes.
     pub placement: PlacementSettings,
 }
 

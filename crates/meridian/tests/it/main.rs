@@ -25,6 +25,7 @@ mod regions;
 mod resends;
 #[cfg(target_os = "linux")]
 mod robustness;
+mod shards;
 mod slots;
 #[cfg(target_os = "linux")]
 mod sql_memory;

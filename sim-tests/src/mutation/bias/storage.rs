@@ -42,6 +42,19 @@ fn placing(plan: &mut Plan) {
     }
 }
 
+/// Restarts put the checkpoints of neighbouring shards out of step.
+pub(super) fn merging(plan: &mut Plan) {
+    placing(plan);
+    plan.merge_shards();
+    plan.think = Duration::from_millis(80);
+    plan.faults = Faults {
+        crash: Some(Duration::from_secs(3)),
+        max_down: 1,
+        stopped_roles: &[Role::Storage],
+        ..Faults::default()
+    };
+}
+
 pub(super) fn dying(plan: &mut Plan) {
     placing(plan);
     plan.kill_storage(&mut StdRng::seed_from_u64(plan.seed));

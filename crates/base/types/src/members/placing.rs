@@ -25,6 +25,9 @@ pub struct PlacementChange {
 pub enum PlacementStep {
     /// A new shard begins at this key. The replicas of the old one serve until they are replaced.
     Split(Key),
+    /// The shard that begins at this key joins the one before it. Their replicas serve until they
+    /// are replaced. Needs [`ClusterVersion::SHARD_MERGES`](crate::ClusterVersion::SHARD_MERGES).
+    Merge(Key),
     /// The node gets a replica of the shard with these keys.
     Add(NodeName, KeyRange),
     /// A joining replica is ready.
@@ -93,6 +96,11 @@ impl Members {
                     return refused(format!("no shard can begin with a key of {} bytes", key.0.len()));
                 }
                 self.placement.borders.insert(key.clone());
+            }
+            PlacementStep::Merge(key) => {
+                if !self.placement.borders.remove(key) {
+                    return refused(format!("no shard follows another one at {key:?}"));
+                }
             }
             PlacementStep::Add(node, keys) => self.add(node, keys)?,
             PlacementStep::Activate(node, id) => {
@@ -183,7 +191,7 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
-    use super::PlacementStep::{Abandon, Activate, Add, Leave, Remove, Split};
+    use super::PlacementStep::{Abandon, Activate, Add, Leave, Merge, Remove, Split};
     use super::*;
     use crate::Role;
 
@@ -227,6 +235,25 @@ mod tests {
         assert_eq!((done.version, done.replicas().len()), (3, 3));
         assert!(after(&done, vec![add(KeyRange::all())]).is_err(), "no shard");
         assert!(after(&done, vec![add(done.placement.shard_of(&"x".into()))]).is_err());
+    }
+
+    #[test]
+    fn the_replicas_of_merged_shards_stay_until_one_of_both_is_active() {
+        let members = Members::configured([member("a1")]);
+        let (add, activate, leave) = (
+            |keys| Add("a1".into(), keys),
+            |id| Activate("a1".into(), ReplicaId(id)),
+            |id| Leave("a1".into(), ReplicaId(id)),
+        );
+        let split = after(&members, vec![Split("m".into())]).unwrap();
+        let mut steps: Vec<_> = split.placement.shards().into_iter().map(add).collect();
+        steps.extend([activate(1), activate(2), leave(0)]);
+        let split = after(&split, steps).unwrap();
+        assert!(after(&split, vec![Merge("k".into())]).is_err());
+        let merged = after(&split, vec![Merge("m".into()), add(KeyRange::all())]).unwrap();
+        assert_eq!(merged.placement.shards(), [KeyRange::all()]);
+        assert!(after(&merged, vec![leave(1)]).is_err());
+        assert!(after(&merged, vec![activate(3), leave(1), leave(2)]).is_ok());
     }
 
     #[test]

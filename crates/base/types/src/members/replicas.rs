@@ -7,7 +7,7 @@ use super::{Member, MemberState, Members};
 use crate::{Key, KeyRange, NodeName, ReplicaId, Role};
 
 /// A copy of one shard on one node, with its own store and checkpoint. Only its state changes, as
-/// that of a member does: a shard moves or splits by new replicas, after which the old one leaves.
+/// that of a member does: shards move, split or merge by new replicas, after which the old leave.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     /// The storage node.
@@ -28,8 +28,8 @@ pub struct Placement {
     pub nodes: BTreeMap<NodeName, Vec<Replica>>,
     /// The highest id that was given to a replica.
     pub last_id: ReplicaId,
-    /// The first key of each shard but the first. A listed replica holds one shard, or several
-    /// adjacent ones after a split.
+    /// The first key of each shard but the first. A listed replica holds one shard, several
+    /// adjacent ones after a split, or a part of one after a merge.
     pub borders: BTreeSet<Key>,
 }
 

@@ -1,8 +1,8 @@
-//! Rebalancing: splits and moves shards while no replica is missing. No I/O.
+//! Rebalancing: splits, moves and merges shards while no replica is missing. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Key, MemberState, PlacementStep, limits};
+use meridian_types::{Key, KeyRange, MemberState, PlacementStep, limits};
 
 use super::layout::{Health, Shard};
 use super::policy::Planner;
@@ -21,14 +21,14 @@ const LOADING_WRITES_PER_S: u64 = 50_000;
 
 impl Planner<'_> {
     /// Splits shards that are too large. Otherwise moves replicas to lighter nodes, or else splits
-    /// the shards that are too heavy to move.
-    pub(super) fn balance(&mut self) {
+    /// the shards that are too heavy to move, or else merges `mergeable` pairs.
+    pub(super) fn balance(&mut self, mergeable: &BTreeSet<KeyRange>) {
         let layout = &self.layout;
         let mut placed = layout
             .holders
             .iter()
             .filter(|holder| layout.member_of(holder).is_placed());
-        if placed.any(|holder| holder.is_wide()) {
+        if placed.any(|holder| holder.is_outdated()) {
             return;
         }
         let limit = self.max_shard_bytes();
@@ -57,13 +57,19 @@ impl Planner<'_> {
             let can_split = |shard, measure| !self.borders(shard, measure, 2).is_empty();
             heavy.extend(self.regions[region].too_heavy(&movable, can_split));
         }
-        if !is_moving && self.steps.is_empty() {
-            self.split(heavy);
+        if !is_moving && self.steps.is_empty() && !self.split(heavy) {
+            self.merge(mergeable);
         }
     }
 
-    /// The largest node decides: shards never merge, so one small disk must not multiply them.
-    fn max_shard_bytes(&self) -> u64 {
+    /// How many shards split or merge at a time. All their replicas are copied, and the old ones
+    /// stay until the end.
+    pub(super) fn max_reshaped(&self) -> usize {
+        self.layout.nodes.len().div_ceil(self.settings.replicas.max(1))
+    }
+
+    /// The largest node decides, so that one small disk does not multiply the shards.
+    pub(super) fn max_shard_bytes(&self) -> u64 {
         let capacity = self.layout.nodes.iter().map(|node| node.capacity).max();
         let part = capacity.unwrap_or(u64::MAX) / CAPACITY_PARTS;
         part.max(SMALL_SHARD_BYTES).min(self.settings.max_shard_bytes)
@@ -114,11 +120,9 @@ impl Planner<'_> {
     /// Splits some of these shards into about so many parts. Returns whether it has found one.
     fn split(&mut self, wanted: Vec<(usize, Measure, usize)>) -> bool {
         let mut chosen: BTreeMap<usize, Vec<Key>> = BTreeMap::new();
-        // All replicas of a shard are copied, and the old ones stay until the end.
-        let max_chosen = self.layout.nodes.len().div_ceil(self.settings.replicas.max(1));
         for (shard, measure, parts) in wanted {
             let borders = self.borders(shard, measure, parts);
-            if chosen.len() < max_chosen && !borders.is_empty() {
+            if chosen.len() < self.max_reshaped() && !borders.is_empty() {
                 chosen.entry(shard).or_insert(borders);
             }
         }

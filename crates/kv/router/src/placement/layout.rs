@@ -51,6 +51,8 @@ pub(super) struct Survey {
     pub broken: BTreeSet<(NodeName, ReplicaId)>,
     /// Drained regions of which no node answers.
     pub lost: BTreeSet<String>,
+    /// The keys of each two neighbouring shards that have been small for long enough to merge.
+    pub mergeable: BTreeSet<KeyRange>,
 }
 
 pub(super) struct Node<'a> {
@@ -74,6 +76,8 @@ pub(super) struct Holder<'a> {
     pub status: Option<&'a ReplicaStatus>,
     /// Its region has enough others.
     pub is_surplus: bool,
+    /// It is from before a merge, and has only a part of its shard.
+    pub is_narrow: bool,
 }
 
 pub(super) struct Shard<'a> {
@@ -118,7 +122,8 @@ impl<'a> Layout<'a> {
                 let mut statuses = surveyed.iter().flat_map(|node| &node.replicas);
                 let status = statuses.find(|status| status.id == replica.id.0);
                 let is_broken = survey.broken.contains(&(member.name.clone(), replica.id));
-                layout.add_holder(replica, if is_broken { Health::Dead } else { health }, status);
+                let health = if is_broken { Health::Dead } else { health };
+                layout.add_holder(member, replica, health, status);
             }
             layout.nodes.push(Node {
                 member,
@@ -127,6 +132,9 @@ impl<'a> Layout<'a> {
                 capacity: surveyed.map_or(u64::MAX, SurveyedNode::capacity),
                 copies: 0,
             });
+        }
+        for shard in 0..layout.shards.len() {
+            layout.measure_parts(shard);
         }
         for holder in layout
             .holders
@@ -142,7 +150,13 @@ impl<'a> Layout<'a> {
     }
 
     /// Adds a replica of the node that is added next.
-    fn add_holder(&mut self, replica: Replica, health: Health, status: Option<&'a ReplicaStatus>) {
+    fn add_holder(
+        &mut self,
+        member: &Member,
+        replica: Replica,
+        health: Health,
+        status: Option<&'a ReplicaStatus>,
+    ) {
         let keys = &replica.keys;
         let after_first = self
             .shards
@@ -160,7 +174,9 @@ impl<'a> Layout<'a> {
                 shard.measured = (shard.keys == *keys).then_some(status);
             }
         }
+        let mut overlapped = self.shards[shards.clone()].iter();
         self.holders.push(Holder {
+            is_narrow: member.is_placed() && overlapped.any(|shard| !keys.includes(&shard.keys)),
             replica,
             node: self.nodes.len(),
             shards,
@@ -168,6 +184,43 @@ impl<'a> Layout<'a> {
             status,
             is_surplus: false,
         });
+    }
+
+    /// Gives a merged shard the size of its parts, until a replica of its own is measured.
+    fn measure_parts(&mut self, shard: usize) {
+        let narrow = self.holders_of(shard).filter(|holder| holder.is_narrow);
+        let parts = narrow.filter_map(|holder| {
+            let status = holder.status.filter(|status| status.measured)?;
+            Some((&holder.replica.keys, status))
+        });
+        let parts = Vec::from_iter(BTreeMap::from_iter(parts).into_values());
+        let shard = &mut self.shards[shard];
+        if shard.measured.is_none() && !parts.is_empty() {
+            let used = parts
+                .iter()
+                .flat_map(|part| [part.disk_bytes, part.checkpoint_bytes]);
+            shard.bytes = parts.iter().map(|part| part.bytes).fold(1, u64::saturating_add);
+            let least = shard.bytes.saturating_mul(DISK_PER_BYTE);
+            shard.disk_bytes = used.fold(0, u64::saturating_add).max(least);
+        }
+    }
+
+    /// On how many nodes these replicas have each key of the shard, at least.
+    pub fn copies(&self, shard: usize, counts: impl Fn(&Holder<'a>) -> bool) -> usize {
+        let keys = &self.shards[shard].keys;
+        let counted = || self.holders_of(shard).filter(|holder| counts(holder));
+        // The number falls only where a narrow replica ends.
+        let narrow = counted().filter(|holder| holder.is_narrow);
+        let ends = narrow.filter_map(|holder| holder.replica.keys.end.as_ref());
+        let firsts = ends
+            .filter(|end| keys.contains(end.as_ref()))
+            .chain([&keys.start]);
+        let copies = firsts.map(|key| {
+            let with =
+                counted().filter(|holder| !holder.is_narrow || holder.replica.keys.contains(key.as_ref()));
+            with.map(|holder| holder.node).collect::<BTreeSet<_>>().len()
+        });
+        copies.min().unwrap_or_default()
     }
 
     pub fn holders_of(&self, shard: usize) -> impl Iterator<Item = &Holder<'a>> {
@@ -221,8 +274,10 @@ impl<'a> Layout<'a> {
     /// Whether a new replica of the shard could copy it now.
     pub fn has_source(&self, shard: usize) -> bool {
         let keys = &self.shards[shard].keys;
-        self.holders_of(shard)
-            .any(|holder| holder.is_ready() && holder.replica.keys.includes(keys))
+        let is_source = |holder: &Holder<'_>| {
+            holder.is_ready() && (holder.is_narrow || holder.replica.keys.includes(keys))
+        };
+        self.copies(shard, is_source) > 0
     }
 
     /// Gives each shard of a leaving node to the emptiest nodes of its region that lack it. Returns
@@ -240,7 +295,7 @@ impl<'a> Layout<'a> {
             }
             let staying = self
                 .holders_of(shard)
-                .filter(|holder| self.counts(holder, &leaving.region));
+                .filter(|holder| self.counts(holder, &leaving.region) && !holder.is_narrow);
             let staying: BTreeSet<usize> = staying.map(|holder| holder.node).collect();
             let is_heir = |node: &usize| {
                 let member = self.nodes[*node].member;
@@ -284,6 +339,11 @@ impl Holder<'_> {
     /// Whether it is from before a split.
     pub fn is_wide(&self) -> bool {
         self.shards.len() > 1
+    }
+
+    /// Whether a split or merge has left it with other keys than those of one shard.
+    pub fn is_outdated(&self) -> bool {
+        self.is_wide() || self.is_narrow
     }
 }
 

@@ -2,14 +2,14 @@
 //! continue what another has begun.
 //!
 //! Each region is to have its quota of replicas of every shard. A move adds one, which makes
-//! another one surplus. A split adds boundaries, which leaves the new shards without replicas of
-//! their own. So all changes end in the same way: a replica leaves when reliable others fill the
-//! quota.
+//! another one surplus. A split adds boundaries and a merge removes one, which leaves the new
+//! shards without replicas of their own. So all changes end in the same way: a replica leaves when
+//! reliable others fill the quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{MemberState, Members, Placement, PlacementStep};
+use meridian_types::{KeyRange, MemberState, Members, Placement, PlacementStep};
 
 use super::layout::{Health, Holder, Layout, Survey, quotas};
 use super::region::Region;
@@ -21,6 +21,8 @@ pub(super) struct Decision {
     pub steps: Vec<PlacementStep>,
     /// The shards of which some region has fewer ready replicas than its quota.
     pub under_replicated: usize,
+    /// The keys of each two neighbouring shards that are small enough to merge.
+    pub small: BTreeSet<KeyRange>,
 }
 
 /// Why a shard needs a further replica, the most urgent first.
@@ -28,7 +30,7 @@ pub(super) struct Decision {
 enum Need {
     Repair,
     Decommission,
-    Split,
+    SplitOrMerge,
 }
 
 pub(super) struct Planner<'a> {
@@ -64,8 +66,9 @@ pub(super) fn decide(members: &Members, survey: &Survey, settings: &PlacementSet
         region.mark_surplus(&mut planner.layout);
     }
     let (is_full, stuck) = planner.fill_quotas();
+    let small = planner.small_pairs();
     if balances && is_full {
-        planner.balance();
+        planner.balance(&(&small & &survey.mergeable));
     }
     for holder in 0..planner.layout.holders.len() {
         planner.advance(holder, &members.placement, survey, &stuck);
@@ -73,14 +76,15 @@ pub(super) fn decide(members: &Members, survey: &Survey, settings: &PlacementSet
     Decision {
         steps: planner.steps,
         under_replicated,
+        small,
     }
 }
 
 fn under_replicated(layout: &Layout<'_>, quotas: &BTreeMap<&str, usize>) -> usize {
     let is_short = |shard: usize, region: &str, quota: usize| {
-        let ready = layout.holders_of(shard).filter(|holder| holder.is_ready());
-        let near = ready.filter(|holder| layout.member_of(holder).region == region);
-        near.map(|holder| holder.node).collect::<BTreeSet<_>>().len() < quota
+        layout.copies(shard, |holder| {
+            holder.is_ready() && layout.member_of(holder).region == region
+        }) < quota
     };
     let shards = 0..layout.shards.len();
     shards
@@ -129,10 +133,7 @@ impl<'a> Planner<'a> {
     /// Why the region lacks a replica of exactly this shard, and how many nodes have its keys.
     fn need(&self, region: &Region<'_>, shard: usize) -> (Need, usize) {
         let layout = &self.layout;
-        let staying = layout
-            .holders_of(shard)
-            .filter(|holder| layout.counts(holder, region.name));
-        let staying = staying.map(|holder| holder.node).collect::<BTreeSet<_>>().len();
+        let staying = layout.copies(shard, |holder| layout.counts(holder, region.name));
         let leaving = layout.holders_of(shard).filter(|holder| {
             let member = layout.member_of(holder);
             holder.is(MemberState::Active)
@@ -143,7 +144,7 @@ impl<'a> Planner<'a> {
             .filter(|holder| holder.health == Health::Answers || !self.settings.enabled)
             .count();
         let need = match staying {
-            _ if staying >= region.quota => Need::Split,
+            _ if staying >= region.quota => Need::SplitOrMerge,
             _ if staying + leaving >= region.quota || (leaving > 0 && !self.settings.enabled) => {
                 Need::Decommission
             }
@@ -215,13 +216,13 @@ impl<'a> Planner<'a> {
         stuck: &Stuck<'_>,
     ) -> bool {
         let layout = &self.layout;
-        let has_quota = |shard: usize, counts_wide: bool| {
-            let others = layout
-                .holders_of(shard)
-                .filter(|other| counts_wide || !other.is_wide());
-            let reliable =
-                others.filter(|other| layout.counts(other, region.name) && layout.is_reliable(other));
-            reliable.map(|other| other.node).collect::<BTreeSet<_>>().len() >= region.quota
+        let has_quota = |shard: usize, counts_outdated: bool| {
+            let counts = |other: &Holder<'_>| {
+                (counts_outdated || !other.is_outdated())
+                    && layout.counts(other, region.name)
+                    && layout.is_reliable(other)
+            };
+            layout.copies(shard, counts) >= region.quota
         };
         let mut shards = holder.shards.clone();
         if is_unwanted {
@@ -232,7 +233,7 @@ impl<'a> Planner<'a> {
             // The quota of a region falls when another one begins to copy.
             let reliable = layout
                 .holders_of(holder.shards.start)
-                .filter(|other| layout.is_reliable(other));
+                .filter(|other| layout.is_reliable(other) && !other.is_narrow);
             let wanted: usize = self.regions.iter().map(|region| region.quota).sum();
             has_quota(holder.shards.start, false) && reliable.count() >= wanted.min(self.settings.replicas)
         } else {
@@ -241,7 +242,7 @@ impl<'a> Planner<'a> {
                 other.is(MemberState::Joining) && other.is_wide() && other.health != Health::Dead
             };
             self.settings.enabled
-                && holder.is_wide()
+                && holder.is_outdated()
                 && shards.all(|shard| has_quota(shard, false) && !layout.holders_of(shard).any(needs_source))
         }
     }

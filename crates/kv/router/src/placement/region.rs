@@ -41,6 +41,8 @@ pub(super) struct Region<'a> {
     of_shards: Vec<Weight>,
     /// Of the replicas that they will have in the end, by node index.
     of_nodes: Vec<Weight>,
+    /// The bytes and the load that weigh 1. The load is at least that of a busy node.
+    units: Weight,
 }
 
 impl<'a> Region<'a> {
@@ -66,12 +68,13 @@ impl<'a> Region<'a> {
             quota,
             of_shards: of_shards.collect(),
             of_nodes: vec![[0.0; 2]; layout.nodes.len()],
+            units: [bytes, load.max(settings.busy_operations_per_s.max(1) as f64)],
             nodes,
         };
         for holder in layout
             .holders
             .iter()
-            .filter(|holder| layout.counts(holder, name) && !holder.is_wide())
+            .filter(|holder| layout.counts(holder, name) && !holder.is_outdated())
         {
             region.add(holder.node, holder.shards.start, 1.0);
         }
@@ -85,6 +88,23 @@ impl<'a> Region<'a> {
         }
     }
 
+    /// Whether a shard of so many bytes and with this load would be far from a split for its
+    /// weight. Where every node has every shard, there is none.
+    pub fn is_light(&self, bytes: u64, load: u64) -> bool {
+        let mut measures = [bytes, load].into_iter().zip(self.units);
+        self.nodes.len() == self.quota
+            || measures.all(|(amount, unit)| amount as f64 <= unit * SPLIT_EXCESS / 2.0)
+    }
+
+    /// Whether enough nodes have room for a new shard.
+    pub fn takes(&self, layout: &Layout<'_>, disk_bytes: u64) -> bool {
+        let nodes = self.nodes.iter();
+        nodes
+            .filter(|node| layout.nodes[**node].has_room(disk_bytes))
+            .count()
+            >= self.quota
+    }
+
     /// How heavy the node is in what the shard has much of.
     fn burden(&self, node: usize, shard: usize) -> f64 {
         product(self.of_nodes[node], self.of_shards[shard])
@@ -95,7 +115,7 @@ impl<'a> Region<'a> {
         let holders = layout.shards[shard].holders.iter().copied();
         let counts = |holder: &usize| {
             let holder = &layout.holders[*holder];
-            !holder.is_wide() && layout.counts(holder, self.name)
+            !holder.is_outdated() && layout.counts(holder, self.name)
         };
         holders.filter(counts).collect()
     }
@@ -129,7 +149,7 @@ impl<'a> Region<'a> {
             && taker.has_room(layout.shards[shard].disk_bytes)
             && layout
                 .holders_of(shard)
-                .all(|holder| holder.node != node || holder.is_wide() || holder.is(MemberState::Leaving))
+                .all(|holder| holder.node != node || holder.is_outdated() || holder.is(MemberState::Leaving))
     }
 
     /// The node that suits a further replica best, apart from those that are chosen already.

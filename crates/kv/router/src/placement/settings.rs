@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-/// `[cluster.settings.placement]`: how shards are split, and spread over the storage nodes.
+/// `[cluster.settings.placement]`: how shards are split, merged, and spread over the storage nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlacementSettings {
-    /// Whether shards split, move and are repaired. Without it they move only off a node that is
-    /// decommissioned.
+    /// Whether shards split, merge, move and are repaired. Without it they move only off a node
+    /// that is decommissioned.
     pub enabled: bool,
     /// The replicas of each shard. They are divided among the regions, and each share is rounded
     /// up.

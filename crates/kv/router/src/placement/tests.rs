@@ -12,7 +12,7 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
 use super::layout::{Health, Survey, SurveyedNode, quotas};
-use super::policy::decide;
+use super::policy::{Decision, decide};
 use super::{PlacementSettings, check_heirs, check_sources, joins_empty};
 
 /// The keys are the numbers below this, in four bytes. Each has one byte of data.
@@ -47,6 +47,10 @@ struct World {
     full: BTreeSet<NodeName>,
     /// So many keys at the start get this load, evenly.
     hot: (u64, u64),
+    /// The keys from this one on are deleted.
+    end: u64,
+    /// What the last decision has found small. The pairs merge in the next one.
+    small: BTreeSet<KeyRange>,
     /// A placed replica is ready after one round, and recoverable after two.
     ages: BTreeMap<ReplicaId, u32>,
     copied_bytes: u64,
@@ -60,6 +64,8 @@ impl World {
             down: BTreeMap::new(),
             full: BTreeSet::new(),
             hot: (KEYS, 0),
+            end: KEYS,
+            small: BTreeSet::new(),
             ages: BTreeMap::new(),
             copied_bytes: 0,
         }
@@ -92,6 +98,7 @@ impl World {
             id => self.ages.get(&id).copied().unwrap_or_default(),
         };
         let (start, end) = numbers(&replica.keys);
+        let end = end.min(self.end).max(start);
         ReplicaStatus {
             id: replica.id.0,
             ready: age >= 1,
@@ -123,6 +130,7 @@ impl World {
             survey.nodes.insert(name.clone(), node);
         }
         let shards = self.members.placement.shards().into_iter();
+        survey.mergeable = self.small.clone();
         survey.loads = shards.map(|keys| (keys.clone(), self.load(&keys))).collect();
         survey
     }
@@ -142,7 +150,8 @@ impl World {
     /// Returns whether the policy has made a step.
     fn round(&mut self) -> bool {
         let (was_safe, version) = (self.is_safe(), self.members.version);
-        let steps = decide(&self.members, &self.survey(), &self.settings).steps;
+        let Decision { steps, small, .. } = decide(&self.members, &self.survey(), &self.settings);
+        self.small = small;
         for replica in self
             .members
             .replicas()
@@ -487,6 +496,8 @@ fn a_hundred_nodes_with_two_thousand_shards_take_a_new_one_and_lose_another_with
     let names: Vec<String> = (0..100).map(|number| format!("a{number}")).collect();
     let mut world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
     world.settings.copies_per_node = 20;
+    // None is small enough to merge.
+    world.settings.max_shard_bytes = KEYS / 1_000;
     let placement = &mut world.members.placement;
     placement.borders = (1..2_000).map(|shard| key(shard * KEYS / 2_000)).collect();
     let replicas = placement
@@ -527,6 +538,9 @@ fn after_any_events_the_placement_settles_with_full_quotas() {
         for number in 10..22 {
             let staying = world.members.present().filter(|node| node.takes_shards());
             let some = staying.choose(&mut rng).unwrap().name.clone();
+            if rng.random_bool(0.3) {
+                world.end = KEYS >> rng.random_range(0..8);
+            }
             match rng.random_range(0..7) {
                 0..3 => world.join(&format!(
                     "{}{number}",
@@ -568,4 +582,90 @@ fn a_load_postpones_a_split_within_bounds() {
     assert!(splits(100_000, 7 * KEYS, 0, u64::MAX), "twice the limit");
     assert!(splits(100_000, 7 * KEYS, 5 * KEYS, u64::MAX), "little room");
     assert!(splits(100_000, 12 * KEYS, 0, KEYS - 1), "the setting");
+}
+
+/// Eight shards, of which all but the first have just lost their data.
+fn emptied(names: &[&str]) -> World {
+    let mut world = World::new(names);
+    world.settings.max_shard_bytes = KEYS / 7;
+    world.settle();
+    assert_eq!(world.members.placement.shards().len(), 8);
+    world.end = KEYS / 8;
+    world
+}
+
+#[test]
+fn emptied_shards_merge_and_split_again_when_they_fill() {
+    for (names, regions) in [(&["a1"][..], "a"), (&["a1", "a2", "b1", "b2"], "aabb")] {
+        let mut world = emptied(names);
+        world.settle();
+        assert_eq!(world.members.placement.borders, [key(KEYS / 8)].into());
+        world.end = 100;
+        world.settle();
+        assert_eq!(world.members.placement.shards(), [KeyRange::all()]);
+        assert_eq!(world.regions(), regions);
+        world.end = KEYS;
+        world.settle();
+        assert_eq!(world.members.placement.shards().len(), 8);
+    }
+}
+
+#[test]
+fn shards_stay_apart_if_they_are_busy_not_small_for_long_or_lack_room() {
+    let merges = |change: fn(&mut World)| {
+        let mut world = emptied(&["a1", "a2", "a3", "a4"]);
+        world.end = 0;
+        world.small = decide(&world.members, &world.survey(), &world.settings).small;
+        change(&mut world);
+        let steps = decide(&world.members, &world.survey(), &world.settings).steps;
+        steps.iter().any(|step| matches!(step, PlacementStep::Merge(_)))
+    };
+    assert!(merges(|_| {}));
+    assert!(merges(|world| world.hot = (KEYS, 40)));
+    assert!(!merges(|world| world.hot = (KEYS, 150)), "almost busy");
+    assert!(!merges(|world| world.small.clear()));
+    assert!(!merges(|world| world.full = ["a1".into(), "a2".into()].into()));
+    assert!(!merges(|world| world.settings.enabled = false));
+    assert!(!merges(
+        |world| world.down = [("a1".into(), Health::Silent)].into()
+    ));
+}
+
+#[test]
+fn data_and_load_that_vary_by_a_third_neither_split_nor_merge_again_and_again() {
+    let mut world = World::new(&["a1", "a2", "a3", "a4", "a5", "a6"]);
+    world.settings.max_shard_bytes = KEYS / 8;
+    let swing = |world: &mut World| {
+        [3, 2].map(|thirds| {
+            (world.end, world.hot) = (KEYS / 3 * thirds, (KEYS / 20, 90 * thirds));
+            world.settle();
+            let mut borders = world.members.placement.borders.clone();
+            borders.retain(|border| *border < key(KEYS / 2));
+            borders
+        })
+    };
+    let [_, first] = swing(&mut world);
+    assert_eq!(swing(&mut world), [first.clone(), first]);
+}
+
+#[test]
+fn a_merge_ends_although_a_node_dies_and_counts_the_copies_of_each_part() {
+    let mut world = emptied(&["a1", "a2", "a3", "a4"]);
+    world.end = 0;
+    while world.members.placement.shards().len() == 8 {
+        world.round();
+    }
+    let short = |world: &World| decide(&world.members, &world.survey(), &world.settings).under_replicated;
+    assert_eq!(short(&world), 0);
+    // Every shard is affected in which the node has a part, even if all four nodes have one.
+    let held = world.members.replicas_of(&"a1".into());
+    let placement = &world.members.placement;
+    let affected = BTreeSet::from_iter(held.iter().map(|replica| placement.shard_of(&replica.keys.start)));
+    world.down.insert("a1".into(), Health::Dead);
+    assert_eq!(short(&world), affected.len());
+    world.settle();
+    assert_eq!(
+        (world.regions().as_str(), world.members.replicas_of(&"a1".into())),
+        ("aaa", vec![])
+    );
 }

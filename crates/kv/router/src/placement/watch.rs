@@ -36,6 +36,9 @@ pub(super) struct Watch {
     failed: Since<(NodeName, ReplicaId)>,
     leaving: Since<(NodeName, ReplicaId)>,
     loads: BTreeMap<KeyRange, Load>,
+    small: Since<KeyRange>,
+    /// The pairs of shards that were small in every decision for `replace_after`.
+    mergeable: BTreeSet<KeyRange>,
 }
 
 fn answers(status: &NodeStatus) -> bool {
@@ -67,7 +70,14 @@ impl Watch {
             failed: Since::new(),
             leaving: Since::new(),
             loads: BTreeMap::new(),
+            small: Since::new(),
+            mergeable: BTreeSet::new(),
         }
+    }
+
+    /// Notes the pairs of shards that are small now. A table may only be empty between two loads.
+    pub fn note_small(&mut self, pairs: BTreeSet<KeyRange>, now: Instant) {
+        self.mergeable = self.small.lasting(pairs.into_iter(), self.replace_after, now);
     }
 
     /// Notes the status of all members.
@@ -104,6 +114,7 @@ impl Watch {
             ),
             broken: self.failed.lasting(failed, self.replace_after, now),
             lost: BTreeSet::new(),
+            mergeable: self.mergeable.clone(),
         }
     }
 
@@ -190,6 +201,17 @@ mod tests {
             ..ServiceStatus::default()
         });
         assert_eq!(free_bytes(&status), 10);
+    }
+
+    #[test]
+    fn shards_merge_only_if_they_were_small_all_the_time() {
+        let (mut watch, mut now) = (Watch::new(PlacementSettings::default(), LIMIT), Instant::now());
+        let mergeable = [true, true, false, true, true, true].map(|is_small| {
+            now += LIMIT / 2;
+            watch.note_small(is_small.then(KeyRange::all).into_iter().collect(), now);
+            watch.survey(&Members::default(), &[], now).mergeable.len()
+        });
+        assert_eq!(mergeable, [0, 0, 0, 0, 0, 1]);
     }
 
     /// The health of `b1` after these surveys, which are `LIMIT` apart. Each names the silent

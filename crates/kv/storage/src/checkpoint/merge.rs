@@ -242,7 +242,8 @@ impl Merger {
             let parts = checkpoints.verified().map(|checkpoint| checkpoint.parts.clone());
             let mut throttle = Throttle::one_in(SCRUB_SHARE);
             for part in parts.unwrap_or_default() {
-                let verified = checkpoints.verify_part(part.file.clone(), &mut throttle, |_, _| {});
+                let verified =
+                    checkpoints.verify_part(&checkpoints.keys, part.file.clone(), &mut throttle, |_, _| {});
                 if let Err(fault) = verified.await {
                     checkpoints.on_damage(&part, &fault);
                 }

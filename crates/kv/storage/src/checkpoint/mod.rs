@@ -5,6 +5,7 @@
 //! applier ─── changes ──┬─> increment ───────────┤ sync,
 //! journal ─── replay ───┘                        ├─ read back, ──> checkpoint ── reports, copies
 //! parts ───── merge ──────> fewer parts ─────────┤ rename
+//! peers ───── union ──────> a whole checkpoint ──┤
 //! peer ────── serve ──────> a copy ──────────────┘
 //! ```
 //! Only the file `checkpoint` counts, and only after this process has verified it. It holds the
@@ -35,6 +36,7 @@ mod serve;
 mod slice;
 mod thinning;
 mod throttle;
+mod union;
 mod writer;
 
 #[cfg(test)]
@@ -71,6 +73,7 @@ pub(crate) use report::Reports;
 pub(crate) use schedule::{CheckpointScheduler, spawn};
 pub(crate) use serve::{PartStream, serve};
 pub(crate) use throttle::Throttle;
+pub(crate) use union::{Piece, unite};
 pub(crate) use writer::{WriteError, has_news, write_now};
 
 /// The directory of the checkpoints, beside the store's files.

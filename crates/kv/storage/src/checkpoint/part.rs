@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_files::{File, read_exact_at};
 use meridian_protocol::deletions::RangeDeletion;
-use meridian_types::{Key, Timestamp};
+use meridian_types::{Key, KeyRange, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::format::{self, Content, FRAME_BYTES};
@@ -103,14 +103,26 @@ impl Checkpoints {
         &self,
         file: Arc<dyn File>,
         name_of: fn(CheckpointId) -> String,
+        throttle: Throttle,
+        told: impl FnMut(u64, u64) + Send,
+    ) -> Result<Checkpoint, CheckpointFault> {
+        self.verify_for(&self.keys, file, name_of, throttle, told).await
+    }
+
+    /// The same for a checkpoint that needs only these keys.
+    pub async fn verify_for(
+        &self,
+        keys: &KeyRange,
+        file: Arc<dyn File>,
+        name_of: fn(CheckpointId) -> String,
         mut throttle: Throttle,
         mut told: impl FnMut(u64, u64) + Send,
     ) -> Result<Checkpoint, CheckpointFault> {
         let (header, listed) = read_list(file.clone())?;
-        check_header(&header, self.cluster, &self.keys)?;
+        check_header(&header, self.cluster, keys)?;
         if listed.is_empty() {
             return Ok(Checkpoint::whole(
-                self.verify_part(file, &mut throttle, told).await?,
+                self.verify_part(keys, file, &mut throttle, told).await?,
             ));
         }
         let size: u64 = listed.iter().map(|part| part.size).sum();
@@ -125,7 +137,7 @@ impl Checkpoints {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(wrong("missing")),
                 opened => opened?.into(),
             };
-            let verified = self.verify_part(file, &mut throttle, |at, _| told(done + at, size));
+            let verified = self.verify_part(keys, file, &mut throttle, |at, _| told(done + at, size));
             match verified.await {
                 Ok(part) if part.listed() == wanted => parts.push(Arc::new(part)),
                 Err(CheckpointFault::Io(error)) => return Err(error.into()),
@@ -150,17 +162,18 @@ impl Checkpoints {
     ) -> Result<Part, CheckpointFault> {
         sleep(self.files.delay()).await;
         let file: Arc<dyn File> = self.files.open(name)?.into();
-        self.verify_part(file, throttle, |_, _| {}).await
+        self.verify_part(&self.keys, file, throttle, |_, _| {}).await
     }
 
     pub(super) async fn verify_part(
         &self,
+        keys: &KeyRange,
         file: Arc<dyn File>,
         throttle: &mut Throttle,
         mut told: impl FnMut(u64, u64) + Send,
     ) -> Result<Part, CheckpointFault> {
         let (header, mut reader) = Reader::open(file.clone())?;
-        check_header(&header, self.cluster, &self.keys)?;
+        check_header(&header, self.cluster, keys)?;
         let (mut deletions, mut frames) = (Vec::new(), Vec::new());
         let mut earliest: Option<Timestamp> = None;
         let mut sample = KeySample::default();

@@ -12,12 +12,13 @@ use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{ReadRequest, ReadResponse};
 use meridian_rpc::journals::JournalNodes;
-use meridian_types::{NodeName, Position, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::{KeyRange, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::timeout;
 use tonic::Status;
 
 use super::Throttle;
 use super::changes::{Increment, Positions, increment_bytes, lacks};
+use crate::history::JournalHistory;
 use crate::intake::add_writes;
 use crate::shared::Shared;
 use crate::store::{AppliedBatch, Progress};
@@ -47,6 +48,11 @@ pub(super) struct Journals {
 impl Journals {
     pub fn new(network: Network, configured: Vec<NodeName>) -> Self {
         let nodes = JournalNodes::new(&network, configured);
+        Self { network, nodes }
+    }
+
+    pub fn of(history: &JournalHistory) -> Self {
+        let (network, nodes) = (history.network.clone(), history.journals.clone());
         Self { network, nodes }
     }
 }
@@ -79,6 +85,8 @@ pub(super) struct Replay<'a> {
     logs: &'a dyn Logs,
     increment: Increment,
     read_bytes: usize,
+    /// The part of the replica's keys that is read while it is restored from several others.
+    piece: Option<&'a KeyRange>,
 }
 
 impl<'a> Replay<'a> {
@@ -88,7 +96,14 @@ impl<'a> Replay<'a> {
             logs,
             increment: Increment::after(held),
             read_bytes: 0,
+            piece: None,
         }
+    }
+
+    /// Reads only these keys, and needs no feed.
+    pub fn of_piece(self, keys: &'a KeyRange) -> Self {
+        let piece = Some(keys);
+        Self { piece, ..self }
     }
 
     /// Reads towards these positions, as far as the journal nodes answer and one increment reaches.
@@ -127,7 +142,7 @@ impl<'a> Replay<'a> {
         let limit = increment_bytes(&self.shared.config);
         self.increment.bytes() >= limit
             || self.read_bytes >= limit.saturating_mul(MAX_READ_FACTOR)
-            || !self.shared.figures.feed_connected.load(Ordering::Relaxed)
+            || (self.piece.is_none() && !self.shared.figures.feed_connected.load(Ordering::Relaxed))
     }
 
     fn held(&self, stream: StreamId) -> Progress {
@@ -195,7 +210,8 @@ impl<'a> Replay<'a> {
             self.read_bytes += entry.payload.len();
             if is_commit {
                 let mut writes = AppliedBatch::default();
-                add_writes(&entry, &self.shared.config.keys, &mut writes).map_err(Stopped::Journal)?;
+                let keys = self.piece.unwrap_or(&self.shared.config.keys);
+                add_writes(&entry, keys, &mut writes).map_err(Stopped::Journal)?;
                 self.increment.add(&writes);
             }
             self.increment.progress.insert(stream, *last);

@@ -1,24 +1,27 @@
 //! Copies the checkpoint of another storage node in parts. An interrupted copy resumes, unless
-//! this node has restarted or its disk was full.
+//! this node has restarted or its disk was full. After a merge of shards, it copies several.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use std::{fmt, io};
 
 use meridian_files::{File, is_full};
 use meridian_rpc::internal::CheckpointRequest;
 use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::{Env, KvError};
+use meridian_types::KeyRange;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::received::Received;
 use super::{PAUSE, RestoreError, StoreRestorer, TrimmedStream, throttle};
-use crate::checkpoint::{COPY, Checkpoint, Header, Reader, check_header, copy_name, lsn_of};
+use crate::checkpoint::{
+    COPY, Checkpoint, Header, Piece, Reader, WriteError, check_header, copy_name, lsn_of, unite,
+};
 use crate::error::CheckpointFault;
-use crate::history::{HistoryMatch, JournalHistory};
+use crate::history::HistoryMatch;
 use crate::shared::Shared;
 use crate::sources::{self, Source};
 use crate::store::describe_keys;
@@ -58,6 +61,47 @@ impl From<CheckpointFault> for Stopped {
     }
 }
 
+impl From<WriteError> for Stopped {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Full(error) | WriteError::Failed(error) => Self::Io(error),
+            other => Self::Io(io::Error::other(other.to_string())),
+        }
+    }
+}
+
+/// Where one attempt copies from.
+enum Origin {
+    Peer(Source),
+    /// A peer for each of these parts of the keys.
+    Pieces(Vec<KeyRange>),
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Peer(peer) => peer.fmt(f),
+            Self::Pieces(_) => f.write_str("a replica with a part of the keys"),
+        }
+    }
+}
+
+/// In the order of preference. Pieces come before the peers that may be waiting for them too.
+fn origins(shared: &Shared, env: &Env) -> Vec<Origin> {
+    let peers = sources::of(&shared.config.keys, shared, env);
+    let active = peers.iter().filter(|peer| peer.is_active).count();
+    let mut origins = Vec::from_iter(peers.into_iter().map(Origin::Peer));
+    let pieces = sources::pieces(shared);
+    if !pieces.is_empty()
+        && pieces
+            .iter()
+            .all(|keys| !sources::of(keys, shared, env).is_empty())
+    {
+        origins.insert(active, Origin::Pieces(pieces));
+    }
+    origins
+}
+
 /// Asks one peer after another, until one has a checkpoint that reaches far enough. The copy
 /// becomes this node's own checkpoint. A kept checkpoint comes first in every round, because the
 /// journal may regain its entries from a node that was down.
@@ -65,7 +109,7 @@ pub(super) async fn kept_or_from_peers(
     restorer: &StoreRestorer,
     trimmed: TrimmedStream,
 ) -> Result<Arc<Checkpoint>, RestoreError> {
-    let StoreRestorer { shared, env, history } = restorer;
+    let StoreRestorer { shared, env, .. } = restorer;
     let mut damaged = BTreeSet::new();
     let (mut copy, mut turn) = (Received::new(&shared.checkpoints), 0_usize);
     let mut pause_if_full = PAUSE;
@@ -78,7 +122,7 @@ pub(super) async fn kept_or_from_peers(
             shared.figures.copy_lacks_room.store(false, Ordering::Relaxed);
             return Ok(kept);
         }
-        let peers = sources::of(shared, env);
+        let peers = origins(shared, env);
         if peers.is_empty() && shared.is_node_placed() {
             shared.set_restore_status(Some(
                 "waiting for another replica that holds all of its keys. If no node has some of them any more, put \
@@ -91,9 +135,9 @@ pub(super) async fn kept_or_from_peers(
         let peer = turn.checked_rem(peers.len()).and_then(|index| peers.get(index));
         let peer = peer.ok_or_else(|| RestoreError::NoPeer(no_peer(shared, trimmed)))?;
         let before = copy.bytes().0;
-        let copied = match fetch(shared, env, history, peer, trimmed, &mut copy).await {
-            Ok(()) => finish(shared, history, trimmed, &mut copy).await,
-            Err(stopped) => Err(stopped),
+        let copied = match peer {
+            Origin::Peer(peer) => from_peer(restorer, peer, trimmed, &mut copy).await,
+            Origin::Pieces(pieces) => from_pieces(restorer, pieces, trimmed, &mut copy).await,
         };
         let why = match copied {
             Ok(checkpoint) => {
@@ -156,16 +200,76 @@ fn no_peer(shared: &Shared, trimmed: TrimmedStream) -> String {
     )
 }
 
-/// Copies the missing parts from one peer.
-async fn fetch(
-    shared: &Shared,
-    env: &Env,
-    history: &JournalHistory,
+/// What a copy must be good for.
+#[derive(Clone, Copy)]
+struct Wanted<'a> {
+    keys: &'a KeyRange,
+    trimmed: TrimmedStream,
+}
+
+/// Completes the copy, and makes it the node's own checkpoint.
+async fn from_peer(
+    restorer: &StoreRestorer,
     peer: &Source,
     trimmed: TrimmedStream,
     copy: &mut Received<'_>,
-) -> Result<(), Stopped> {
-    let keys = &shared.config.keys;
+) -> Result<Arc<Checkpoint>, Stopped> {
+    let (shared, keys) = (&restorer.shared, &restorer.shared.config.keys);
+    let checkpoint = fetch(restorer, peer, Wanted { keys, trimmed }, copy).await?;
+    let installed = shared.checkpoints.install_copy(checkpoint, &shared.figures);
+    installed.inspect_err(|_| copy.drop_all())?;
+    own(shared)
+}
+
+/// Copies each piece from the first peer that sends it, and makes their union the node's own
+/// checkpoint. Merged shards are small, so an interrupted attempt starts over.
+async fn from_pieces(
+    restorer: &StoreRestorer,
+    pieces: &[KeyRange],
+    trimmed: TrimmedStream,
+    copy: &mut Received<'_>,
+) -> Result<Arc<Checkpoint>, Stopped> {
+    let StoreRestorer { shared, env, history } = restorer;
+    let mut copied: Vec<Piece> = Vec::new();
+    copy.drop_all();
+    for keys in pieces {
+        let mut fetched = Err(Stopped::Peer("none is left".to_owned()));
+        for peer in sources::of(keys, shared, env) {
+            fetched = fetch(restorer, &peer, Wanted { keys, trimmed }, copy).await;
+            // The files stay readable.
+            copy.drop_all();
+            if !matches!(fetched, Err(Stopped::Peer(_))) {
+                break;
+            }
+        }
+        let checkpoint = fetched?;
+        if checkpoint.parts.iter().any(|part| part.header.keys != *keys) {
+            return Err(Stopped::Peer("it sent further keys".to_owned()));
+        }
+        copied.push((keys.clone(), checkpoint));
+    }
+    shared.set_restore_status(Some(format!("uniting {} checkpoints", copied.len())));
+    match unite(shared, env, history, &copied, throttle(shared)).await? {
+        true => own(shared),
+        false => Err(Stopped::Peer(
+            "the journal does not deliver the entries after its checkpoint".to_owned(),
+        )),
+    }
+}
+
+fn own(shared: &Shared) -> Result<Arc<Checkpoint>, Stopped> {
+    let own = shared.checkpoints.verified();
+    own.ok_or_else(|| Stopped::Peer("its checkpoint cannot be used".to_owned()))
+}
+
+/// Copies the missing parts from one peer, and verifies the copy.
+async fn fetch(
+    restorer: &StoreRestorer,
+    peer: &Source,
+    wanted: Wanted<'_>,
+    copy: &mut Received<'_>,
+) -> Result<Checkpoint, Stopped> {
+    let (StoreRestorer { shared, env, .. }, keys) = (restorer, wanted.keys);
     let mut request = CheckpointRequest {
         start: keys.start.0.clone(),
         end: keys.end.as_ref().map(|end| end.0.clone()).unwrap_or_default(),
@@ -184,7 +288,7 @@ async fn fetch(
         let part = timeout(PART_TIMEOUT, parts.message()).await.map_err(late)??;
         let part = part.ok_or_else(|| Stopped::Peer("it ended the copy early".to_owned()))?;
         if let Some(first) = copy.take(part)? {
-            let checked = check_beginning(shared, history, trimmed, first).await;
+            let checked = check_beginning(restorer, wanted, first).await;
             checked.inspect_err(|_| copy.drop_first())?;
         }
         copy.read_list()?;
@@ -195,7 +299,7 @@ async fn fetch(
         )));
         env.reached("storage: partly copied").await;
     }
-    Ok(())
+    verify(restorer, wanted, copy).await
 }
 
 fn show_progress(shared: &Shared, (at, size): (u64, u64)) {
@@ -206,27 +310,22 @@ fn show_progress(shared: &Shared, (at, size): (u64, u64)) {
 /// Checks the header as soon as it has arrived, so that a useless checkpoint is not copied
 /// completely.
 async fn check_beginning(
-    shared: &Shared,
-    history: &JournalHistory,
-    trimmed: TrimmedStream,
+    restorer: &StoreRestorer,
+    wanted: Wanted<'_>,
     first: Arc<dyn File>,
 ) -> Result<(), Stopped> {
     match Reader::open(first) {
         // The header may still be incomplete. It is checked again at the end.
         Err(CheckpointFault::Corrupt { .. }) => Ok(()),
         Err(other) => Err(other.into()),
-        Ok((header, _)) => check_use(shared, history, trimmed, &header).await,
+        Ok((header, _)) => check_use(restorer, wanted, &header).await,
     }
 }
 
 /// Checks that the checkpoint is for this node and that the journal continues from it.
-async fn check_use(
-    shared: &Shared,
-    history: &JournalHistory,
-    trimmed: TrimmedStream,
-    header: &Header,
-) -> Result<(), Stopped> {
-    check_header(header, shared.checkpoints.cluster, &shared.checkpoints.keys)?;
+async fn check_use(restorer: &StoreRestorer, wanted: Wanted<'_>, header: &Header) -> Result<(), Stopped> {
+    let (StoreRestorer { shared, history, .. }, Wanted { keys, trimmed }) = (restorer, wanted);
+    check_header(header, shared.checkpoints.cluster, keys)?;
     check_reach(lsn_of(header, trimmed.stream), trimmed)?;
     match history.check(&header.progress, &shared.owners.map()).await {
         HistoryMatch::Matches => Ok(()),
@@ -249,25 +348,23 @@ fn check_reach(lsn: meridian_types::Lsn, trimmed: TrimmedStream) -> Result<(), S
     )))
 }
 
-/// Verifies a complete copy and makes it the node's own checkpoint.
-async fn finish(
-    shared: &Shared,
-    history: &JournalHistory,
-    trimmed: TrimmedStream,
+/// Verifies a complete copy.
+async fn verify(
+    restorer: &StoreRestorer,
+    wanted: Wanted<'_>,
     copy: &mut Received<'_>,
-) -> Result<Arc<Checkpoint>, Stopped> {
-    let checkpoints = &shared.checkpoints;
+) -> Result<Checkpoint, Stopped> {
+    let (shared, checkpoints) = (&*restorer.shared, &restorer.shared.checkpoints);
     copy.sync().inspect_err(|_| copy.drop_all())?;
     sleep(checkpoints.files.delay()).await;
     let file: Arc<dyn File> = checkpoints.files.open(COPY)?.into();
     let told =
         |at, size| shared.set_restore_status(Some(format!("checked {at} of {size} bytes of the copy")));
-    let verified = checkpoints.verify(file, copy_name, throttle(shared), told).await;
+    let verified = checkpoints
+        .verify_for(wanted.keys, file, copy_name, throttle(shared), told)
+        .await;
     let checkpoint = verified.inspect_err(|_| copy.drop_all())?;
-    let checked = check_use(shared, history, trimmed, &checkpoint.header).await;
+    let checked = check_use(restorer, wanted, &checkpoint.header).await;
     checked.inspect_err(|_| copy.drop_first())?;
-    let installed = checkpoints.install_copy(checkpoint, &shared.figures);
-    installed.inspect_err(|_| copy.drop_all())?;
-    let own = checkpoints.verified();
-    own.ok_or_else(|| Stopped::Peer("its checkpoint cannot be used".to_owned()))
+    Ok(checkpoint)
 }

@@ -4,6 +4,7 @@
 //! at the start:   the store is behind the node's checkpoint, or incomplete ── load that
 //! trimmed:        the node's checkpoint or a kept one reaches far enough ──── load it
 //!                 otherwise copy a peer's checkpoint, which becomes the own ─ load it
+//!                 or those of several peers, whose union does ─────────────── load it
 //! other history:  save the store as a kept checkpoint, then
 //!                 a kept checkpoint fits the journal ──────────────────────── load it
 //!                 otherwise empty the store and follow the journal from its beginning

@@ -47,10 +47,11 @@ use meridian_client::{Builder, Client};
 use meridian_clock::SharedClock;
 use meridian_console::SqlServer;
 use meridian_rpc::{Listener, ServiceFailure};
-use meridian_types::{ClusterId, ClusterVersion, NodeName};
+use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use cluster_file::{Past, begin, past};
@@ -100,6 +101,8 @@ struct Inner {
     clock: SharedClock,
     hub: Hub,
     nodes: Mutex<BTreeMap<String, Arc<Node>>>,
+    /// The newest range map that a node has learnt. The SQL servers are no nodes.
+    map: watch::Sender<Arc<RangeMap>>,
     seeds: Mutex<StdRng>,
     start_timeout: Duration,
     /// `None`: other processes need neither TLS nor a login.
@@ -168,6 +171,7 @@ impl Cluster {
             .transpose()?;
         let hub = Hub::new(cluster, of_nodes.collect(), links);
         let inner = Inner {
+            map: watch::Sender::new(Arc::new(file.range_map())),
             file,
             cluster,
             clock,
@@ -280,6 +284,12 @@ impl Cluster {
         builder
     }
 
+    /// The newest range map, for tests.
+    #[doc(hidden)]
+    pub fn range_map(&self) -> watch::Receiver<Arc<RangeMap>> {
+        self.inner.map.subscribe()
+    }
+
     /// The regions that clients can be in: the active ones.
     pub fn regions(&self) -> Vec<String> {
         active_regions(&self.inner.file)
@@ -372,6 +382,22 @@ impl Cluster {
     }
 }
 
+/// Ends with the node.
+async fn pass_on_maps(mut learnt: watch::Receiver<Arc<RangeMap>>, newest: watch::Sender<Arc<RangeMap>>) {
+    let age = |map: &RangeMap| (map.version, map.cluster_version);
+    learnt.mark_changed();
+    while learnt.changed().await.is_ok() {
+        let map = learnt.borrow_and_update().clone();
+        newest.send_if_modified(|known| {
+            let is_newer = age(&map) > age(known);
+            if is_newer {
+                *known = map;
+            }
+            is_newer
+        });
+    }
+}
+
 impl Inner {
     async fn start_node(&self, name: &str) -> Result<(), Error> {
         let section = self.file.node(name)?;
@@ -388,6 +414,7 @@ impl Inner {
             seed,
         })
         .await?;
+        tokio::spawn(pass_on_maps(node.range_map(), self.map.clone()));
         self.hub.register(&section.node_name(), node.routes.clone());
         self.nodes.lock().insert(name.to_owned(), Arc::new(node));
         Ok(())

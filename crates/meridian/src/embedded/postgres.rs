@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use meridian_console::SqlServer;
 use meridian_sql_gateway::{Entrance, Responder};
+use meridian_types::Members;
 use tokio_util::sync::CancellationToken;
 
 use super::listen::{BoundSocket, Listening};
 use super::sql_peers::RegionPeers;
 use super::{Cluster, Security};
-use crate::config::Role;
+use crate::config::{NodeSection, Role};
 use crate::error::Error;
 use crate::files::write_durably;
 
@@ -37,6 +38,9 @@ impl Cluster {
         let options = meridian_sql_gateway::Options::for_process(crate::memory::available())
             .settings(self.inner.file.cluster.sql.clone())
             .subscriptions(self.id().to_string(), Some(subscription_key(data_dir)?))
+            .configured_members(Members::configured(
+                self.inner.file.nodes.iter().map(NodeSection::member),
+            ))
             .temp_files(data_dir, None);
         let servers = sockets
             .iter()
@@ -61,6 +65,7 @@ impl Cluster {
             };
             let stop = CancellationToken::new();
             let network = self.inner.hub.client_network(&region);
+            let network = network.with_members(self.range_map());
             let options = options.clone().journals(network, self.inner.file.founders());
             let peers = RegionPeers {
                 region: region.clone(),

@@ -16,6 +16,7 @@ mod members;
 mod memory;
 mod new_identity;
 mod overview;
+mod pins;
 mod placement;
 mod postgres;
 mod process;

@@ -101,9 +101,7 @@ impl Ddl<'_> {
                     return Err(SqlError::invalid_value(what));
                 }
             }
-            DatabaseAction::Setting(change) => {
-                self.change_settings(&mut database.properties.settings, change, |_| true)?
-            }
+            DatabaseAction::Setting(change) => self.change_database_settings(&mut database, change)?,
             // Nothing that is stored depends on the version of a collation.
             DatabaseAction::RefreshCollationVersion => {
                 self.notice(SqlError::new("00000", "version has not changed"))

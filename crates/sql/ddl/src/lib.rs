@@ -29,6 +29,7 @@ mod ownership;
 mod placement;
 mod policy;
 mod publication;
+mod region;
 mod relocate;
 mod role;
 mod routine;
@@ -61,6 +62,7 @@ pub use self::definitions::follow_renames;
 pub use self::frame::{Frame, NestedQuery};
 pub use self::numbers::Numbers;
 pub use self::role::{applied_removals, is_use};
+pub use self::region::pinned_region;
 pub use self::setting_values::{setting_text, zone_of_interval};
 
 /// Runs one statement that changes the catalog.

@@ -11,6 +11,7 @@
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store`, `pages` | the cluster as the engine's store |
 //! | `changes` | the change feed, and what the journal keeps for replication slots |
+//! | `regions` | tells the range map what is pinned to a region |
 //! | `shared_reads` | batches the reads of several sessions into one request |
 //! | `temp_files` | the files that statements spill to |
 //! | `key_names` | shows keys with the names of their tables |
@@ -26,6 +27,7 @@ pub mod key_names;
 mod login;
 mod pages;
 mod peers;
+mod regions;
 mod responder;
 mod service;
 mod shared_reads;
@@ -68,6 +70,7 @@ pub use meridian_sql::engine::check_default;
 pub use meridian_sql::figure;
 pub use meridian_sql::peers::{Peer, Peers};
 pub use meridian_sql::pushdown::start as start_program;
+use regions::Regions;
 pub use responder::Responder;
 pub use service::{Config, start, verifying_engines};
 pub use simulated::Simulated;
@@ -191,8 +194,8 @@ impl Options {
         self
     }
 
-    /// The nodes in the configuration of a node from [`start`]. It finds the other SQL nodes
-    /// among these and the stored members.
+    /// The nodes in the configuration. The server finds the regions among these and the stored
+    /// members, and one from [`start`] also the other SQL nodes.
     #[must_use]
     pub fn configured_members(mut self, members: Members) -> Self {
         self.configured = members;
@@ -205,6 +208,14 @@ impl Options {
     pub fn settings(mut self, settings: impl IntoIterator<Item = (String, String)>) -> Self {
         self.settings.extend(settings);
         self
+    }
+
+    /// `None`: the server is no node of its cluster.
+    fn regions(&self) -> Option<Regions> {
+        Some(Regions {
+            network: self.journals.as_ref()?.network.clone(),
+            configured: self.configured.clone(),
+        })
     }
 }
 
@@ -251,6 +262,7 @@ pub fn serve(
 
 /// The engines of the databases of a cluster.
 fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Options) -> Arc<Engines> {
+    let store = ClientStore::new(client).of_node(options.journals.clone(), options.regions());
     let mut limits = engine::Options::default();
     if let Some(machine) = options.simulated {
         limits.load_rows = machine.load_rows;
@@ -258,7 +270,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
     }
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     let engines = Arc::new(Engines::new(Engine::with_budget(
-        Arc::new(ClientStore::new(client).with_journals(options.journals)),
+        Arc::new(store),
         clock,
         engine::Options {
             memory: options.budget.statement_limit(),

@@ -18,6 +18,7 @@ use meridian_sql::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
 use crate::changes::Journals;
+use crate::regions::Regions;
 use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
 use crate::transaction::ClientTransaction;
@@ -27,6 +28,7 @@ pub struct ClientStore {
     client: Client,
     reads: SharedReads,
     journals: Option<Journals>,
+    regions: Option<Regions>,
 }
 
 impl ClientStore {
@@ -37,12 +39,17 @@ impl ClientStore {
             client,
             reads,
             journals: None,
+            regions: None,
         }
     }
 
-    /// It asks these nodes how much of their logs replication slots hold.
-    pub(crate) fn with_journals(self, journals: Option<Journals>) -> Self {
-        Self { journals, ..self }
+    /// It asks these nodes how much of their logs replication slots hold, and knows the regions.
+    pub(crate) fn of_node(self, journals: Option<Journals>, regions: Option<Regions>) -> Self {
+        Self {
+            journals,
+            regions,
+            ..self
+        }
     }
 }
 
@@ -86,6 +93,10 @@ impl Store for ClientStore {
             Some(journals) if !needed_from.is_empty() => journals.holds(needed_from).boxed(),
             _ => async { Vec::new() }.boxed(),
         }
+    }
+
+    fn regions(&self) -> Vec<String> {
+        self.regions.as_ref().map(Regions::names).unwrap_or_default()
     }
 
     fn changes(&self, after: u64, progress: Duration) -> BoxStream<'static, SqlResult<Committed>> {

@@ -21,11 +21,13 @@ use tracing::Instrument;
 
 use crate::Options;
 use crate::changes::Journals;
+use crate::regions::Regions;
 
 /// The jobs that cover all databases, apart from those of subscriptions.
-const OF_NODE: [Kind; 8] = [
+const OF_NODE: [Kind; 9] = [
     Kind::Databases,
     Kind::Liveness,
+    Kind::Regions,
     Kind::Removals,
     Kind::RoleLimits,
     Kind::Roles,
@@ -45,6 +47,7 @@ pub(crate) struct Tasks {
     scheduler: Arc<Scheduler>,
     has_subscriptions: bool,
     journals: Option<Journals>,
+    regions: Option<Regions>,
     /// Set in a simulation, which is shorter than the usual intervals.
     cleanup_interval: Option<Duration>,
     /// The last report on the slots, and the commits since it was read.
@@ -63,6 +66,7 @@ impl Tasks {
             scheduler: options.scheduler.clone(),
             has_subscriptions: options.subscriber.is_some(),
             journals: options.journals.clone(),
+            regions: options.regions(),
             cleanup_interval: options.simulated.as_ref().map(|machine| machine.cleanup_interval),
         })
     }
@@ -86,6 +90,9 @@ impl Tasks {
         all.push(self.follow_databases().boxed());
         if self.has_subscriptions {
             all.push(crate::subscriptions::supervise(&self.engines, &self.scheduler).boxed());
+        }
+        if let Some(regions) = &self.regions {
+            all.push(async { regions.follow(&jobs.of_node(Kind::Regions)).await }.boxed());
         }
         if let Some(journals) = &self.journals {
             all.push(
@@ -216,6 +223,10 @@ impl Tasks {
         match job.kind {
             Kind::Databases => self.engines.find_work(job).await,
             Kind::Liveness => self.engines.renew_liveness().await,
+            Kind::Regions => match &self.regions {
+                Some(regions) => regions.align(&self.engines, job).await,
+                None => Ok(()),
+            },
             Kind::Removals => self.engines.apply_removals().await,
             Kind::RoleLimits => self.engines.publish_role_sessions().await,
             Kind::Roles => self.engines.follow_roles(job).await,

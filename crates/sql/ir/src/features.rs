@@ -72,6 +72,8 @@ pub enum Feature {
     UndoLayers,
     /// PARTITION BY.
     Partitions,
+    /// The parameter `meridian.region` of tables and databases.
+    PinnedRegions,
 }
 
 impl Feature {
@@ -105,6 +107,7 @@ impl Feature {
             Self::SharedLayers => ClusterVersion::SHARED_LAYERS,
             Self::UndoLayers => ClusterVersion::UNDO_LAYERS,
             Self::Partitions => ClusterVersion::PARTITIONS,
+            Self::PinnedRegions => ClusterVersion::PINNED_REGIONS,
         }
     }
 

@@ -507,6 +507,10 @@ pub trait Store: Send + Sync {
     fn log_holds(&self, _needed_from: Vec<u64>) -> BoxFuture<'_, Vec<LogHold>> {
         Box::pin(async { Vec::new() })
     }
+    /// The regions to which keys can be pinned, in order: those with an adjudicator.
+    fn regions(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// The row events of all databases after a timestamp, in commit order and for ever. Fails with
     /// SNAPSHOT_TOO_OLD where some are gone. `progress`: how often an idle feed advances.
     fn changes(&self, _after: u64, _progress: Duration) -> BoxStream<'static, SqlResult<Committed>> {

@@ -15,6 +15,8 @@ pub enum Kind {
     Layers,
     /// Renews the node's liveness lease.
     Liveness,
+    /// Tells the range map which keys are pinned to which region.
+    Regions,
     /// Takes the privileges of removed users and roles away, if no session has done so.
     Removals,
     /// Stores the number of sessions of roles with a connection limit.
@@ -46,6 +48,7 @@ impl Kind {
             Self::Indexes => ("indexes", Some("indexes"), 10),
             Self::Layers => ("layers", Some("layers"), 10),
             Self::Liveness => ("liveness", Some("locks"), 1),
+            Self::Regions => ("regions", None, 1),
             Self::Removals => ("removals", Some("removals"), 5),
             Self::RoleLimits => ("role limits", Some("locks"), 1),
             Self::Roles => ("roles", Some("roles"), 1),

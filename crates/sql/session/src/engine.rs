@@ -92,6 +92,7 @@ mod plans;
 mod point_query;
 mod portal;
 mod presence;
+mod regions;
 mod removals;
 mod removers;
 #[doc(hidden)]
@@ -142,6 +143,7 @@ pub use client::EngineSession;
 pub use databases::Engines;
 use frame::Frame;
 pub(crate) use plans::CachedPlans;
+pub use regions::Pins;
 use removals::Removals;
 pub use replication::SlotHold;
 use role_sessions::RoleSessions;
@@ -406,6 +408,7 @@ impl Engine {
         let mut known = self.catalog.lock();
         // Plans belong to one copy of the catalog, so the first one of a version stays.
         if catalog.version > known.version || known.object_count() == 0 {
+            self.watch_pins(&known, catalog);
             *known = catalog.clone();
             // The database may have got a connection limit.
             self.jobs.sessions.wake();

@@ -9,6 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::roles::is_predefined;
 use meridian_sql_types::{SqlError, SqlResult, settings};
 
+use crate::region::{REGION, pinned_region};
 use crate::{Ddl, setting_text, zone_of_interval};
 
 impl Ddl<'_> {
@@ -20,7 +21,7 @@ impl Ddl<'_> {
         } = alter;
         if let (None, Some(name)) = (role, database) {
             let mut database = self.owned_database(&name.value).await?;
-            self.change_settings(&mut database.properties.settings, change, |_| true)?;
+            self.change_database_settings(&mut database, change)?;
             self.put_database(database).await?;
             return Ok(());
         }
@@ -41,6 +42,10 @@ impl Ddl<'_> {
         self.change_settings(assignments, change, |name| {
             is_superuser || settings::find(name).is_some()
         })?;
+        if pinned_region(assignments).is_some() {
+            let what = format!("parameter \"{REGION}\" cannot be set for a role");
+            return Err(SqlError::invalid_value(what).hint("Use ALTER DATABASE or ALTER TABLE."));
+        }
         // DROP DATABASE leaves its entries, because no other database gets its number.
         let others = Database::load_all(txn).await?;
         let exists = |number: u32| number == 0 || others.iter().any(|other| other.number == number);
@@ -48,6 +53,18 @@ impl Ddl<'_> {
         record.store(txn).await?;
         self.has_changed_database = true;
         Ok(())
+    }
+
+    /// ALTER DATABASE … SET and RESET.
+    pub(super) fn change_database_settings(
+        &self,
+        database: &mut Database,
+        change: &SettingChange,
+    ) -> SqlResult<()> {
+        let settings = &mut database.properties.settings;
+        let old = settings.clone();
+        self.change_settings(settings, change, |_| true)?;
+        self.check_region(&old, settings)
     }
 
     /// The name of a role whose settings the user may change. `None`: all roles.

@@ -234,7 +234,11 @@ impl Ddl<'_> {
             A::SetLogged(is_logged) => self.set_logged(&mut table, *is_logged)?,
             A::SetAccessMethod(method) => check_table_method(Some(method))?,
             A::SetTablespace(name) => check_tablespace(Some(name))?,
-            A::SetParameters(given) => parameters::set(&mut table.options, Subject::Table, given)?,
+            A::SetParameters(given) => {
+                let old = table.options.clone();
+                parameters::set(&mut table.options, Subject::Table, given)?;
+                self.check_region(&old, &table.options)?;
+            }
             A::ResetParameters(given) => parameters::reset(&mut table.options, given)?,
             A::ReplicaIdentity(identity) => self.set_replica_identity(&mut table, identity)?,
             A::Trigger { firing, triggers } => self.switch_triggers(&mut table, triggers, *firing)?,

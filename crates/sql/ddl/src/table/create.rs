@@ -97,6 +97,7 @@ impl Ddl<'_> {
             }
         }
         parameters::set(&mut table.options, Subject::Table, &kept)?;
+        self.check_region(&[], &table.options)?;
         table.is_unlogged = persistence == Persistence::Unlogged;
         table.deletes_rows_on_commit = *on_commit == Some(OnCommit::DeleteRows);
         if is_temporary {

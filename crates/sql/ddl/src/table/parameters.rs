@@ -1,10 +1,12 @@
-//! Storage parameters. They tune what Meridian does not have, so they are only validated, and kept
+//! Storage parameters. Most tune what Meridian does not have, so they are only validated, and kept
 //! for the catalog and for dumps.
 
 use meridian_sql_ir::catalog::{Index, InvertedMethod, StorageParameters};
 use meridian_sql_parser::ast::{Parameter, Value};
 use meridian_sql_types::settings::boolean;
 use meridian_sql_types::{SqlError, SqlResult};
+
+use crate::region::REGION;
 
 /// What has parameters.
 #[derive(Clone, Copy, PartialEq)]
@@ -25,6 +27,8 @@ enum Domain {
     BooleanOrAuto,
     Integer(i32, i32),
     Real(f64, f64),
+    /// Only the cluster knows them.
+    Regions,
 }
 
 impl Subject {
@@ -49,6 +53,7 @@ impl Subject {
             (Self::Btree, "deduplicate_items") | (Self::Table, "user_catalog_table") => Domain::Boolean,
             (Self::Btree, "vacuum_cleanup_index_scale_factor") => Domain::Real(0.0, 1e10),
             (Self::Column, "n_distinct" | "n_distinct_inherited") => Domain::Real(-1.0, f64::MAX),
+            (Self::Table, REGION) => Domain::Regions,
             (Self::Table, "toast_tuple_target") => Domain::Integer(128, 8_160),
             (Self::Table, "parallel_workers") => Domain::Integer(0, 1_024),
             (Self::Table, "autovacuum_analyze_threshold") => Domain::Integer(0, i32::MAX),
@@ -82,6 +87,7 @@ impl Domain {
         };
         let number = |kind: &str| value.trim().parse::<f64>().map_err(|_| malformed(kind));
         let (number, min, max) = match *self {
+            Self::Regions => return Ok(()),
             Self::BooleanOrAuto if value.eq_ignore_ascii_case("auto") => return Ok(()),
             Self::BooleanOrAuto => return boolean(value).map(drop).ok_or_else(|| malformed("enum")),
             Self::Boolean => return boolean(value).map(drop).ok_or_else(|| malformed("boolean")),
@@ -107,10 +113,11 @@ pub(super) fn set(stored: &mut StorageParameters, subject: Subject, given: &[Par
         value,
     } in given
     {
-        let name = &name.value;
-        let subject = match namespace.as_deref() {
-            None => subject,
-            Some("toast") if subject == Subject::Table => Subject::Toast,
+        let key = qualified(namespace.as_deref(), &name.value);
+        let (subject, name) = match namespace.as_deref() {
+            None => (subject, &name.value),
+            Some("toast") if subject == Subject::Table => (Subject::Toast, &name.value),
+            Some("meridian") => (subject, &key),
             Some(other) => {
                 return Err(SqlError::invalid_value(format!(
                     "unrecognized parameter namespace \"{other}\""
@@ -122,7 +129,6 @@ pub(super) fn set(stored: &mut StorageParameters, subject: Subject, given: &[Par
             .ok_or_else(|| SqlError::invalid_value(format!("unrecognized parameter \"{name}\"")))?;
         let value = value.as_ref().map_or_else(|| "true".to_owned(), Value::text);
         domain.check(name, &value)?;
-        let key = qualified(namespace.as_deref(), name);
         if new.iter().any(|(known, _)| *known == key) {
             return Err(SqlError::invalid_value(format!(
                 "parameter \"{name}\" specified more than once"

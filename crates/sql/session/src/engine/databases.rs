@@ -110,7 +110,9 @@ impl Engines {
             dropped.remove(&database.number);
         }
         for number in dropped {
-            self.others.lock().remove(&number);
+            if let Some(engine) = self.others.lock().remove(&number) {
+                engine.wake_for_pins();
+            }
             self.jobs().databases_changed.notify_one();
         }
         let others = found.iter().map(|database| self.engine(database));

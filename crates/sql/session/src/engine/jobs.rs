@@ -1,7 +1,7 @@
 //! The background jobs of a database, and the events that wake them.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -24,6 +24,8 @@ pub(super) struct DatabaseJobs {
     /// The last versions for which jobs were woken.
     catalog_version: Mutex<Option<Bytes>>,
     pub(super) roles_version: AtomicU64,
+    /// Whether a catalog that this node has known pins something to a region.
+    pub(super) has_had_pins: AtomicBool,
 }
 
 impl DatabaseJobs {
@@ -37,6 +39,7 @@ impl DatabaseJobs {
             statistics: add(Kind::Statistics),
             catalog_version: Mutex::default(),
             roles_version: AtomicU64::new(0),
+            has_had_pins: AtomicBool::new(false),
         }
     }
 

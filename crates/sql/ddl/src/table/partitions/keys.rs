@@ -12,6 +12,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::{invalid, invalid_table};
 use crate::Ddl;
+use crate::region::REGION;
 use crate::table::index::unattached;
 use crate::table::keys::MAX_INDEX_COLUMNS;
 use crate::table::{SYSTEM_COLUMNS, find_column};
@@ -40,7 +41,7 @@ impl Ddl<'_> {
                 "cannot use \"list\" partition strategy with more than one column",
             ));
         }
-        if let Some((name, _)) = table.options.first() {
+        if let Some((name, _)) = table.options.iter().find(|(name, _)| name != REGION) {
             return Err(
                 SqlError::invalid_value(format!("unrecognized parameter \"{name}\""))
                     .hint("Set storage parameters for the partitions."),

@@ -15,6 +15,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::invalid_table;
 use crate::Ddl;
+use crate::region::REGION;
 use crate::table::alter::Alteration;
 use crate::table::alter_column::{rename_column, require_optional};
 use crate::table::backfill::NewValues;
@@ -446,13 +447,14 @@ fn check_in_partitioned(table: &Table, action: &TableAction) -> SqlResult<()> {
         TableAction::SetAccessMethod(_) => {
             SqlError::wrong_object("cannot change access method of a partitioned table")
         }
-        TableAction::SetParameters(given) => match given.iter().find(|it| it.namespace.is_none()) {
-            Some(first) => {
-                SqlError::invalid_value(format!("unrecognized parameter \"{}\"", first.name.value))
-                    .hint("Set storage parameters for the partitions.")
-            }
-            None => return Ok(()),
-        },
+        TableAction::SetParameters(given) => {
+            let mut plain = given.iter().filter(|it| it.namespace.is_none());
+            let Some(first) = plain.find(|it| it.name.value != REGION) else {
+                return Ok(());
+            };
+            SqlError::invalid_value(format!("unrecognized parameter \"{}\"", first.name.value))
+                .hint("Set storage parameters for the partitions.")
+        }
         _ => return Ok(()),
     })
 }

@@ -58,6 +58,10 @@ impl Store for DatabaseStore {
         self.inner.log_holds(needed_from)
     }
 
+    fn regions(&self) -> Vec<String> {
+        self.inner.regions()
+    }
+
     fn changes(&self, after: u64, progress: Duration) -> BoxStream<'static, SqlResult<Committed>> {
         self.inner.changes(after, progress)
     }

@@ -90,11 +90,12 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Balance {
-    /// Whether it changes anything. The load is measured in any case.
+    /// Whether it follows the load. That is measured in any case, and pins to regions take effect.
     pub enabled: bool,
     /// The length of one measurement, in milliseconds.
     pub interval_ms: u64,
-    /// From so many commits per second on, the adjudicators of a region share them.
+    /// From so many commits per second on, the adjudicators of a region share them. A commit
+    /// counts a fifth more for each further key.
     pub busy_commits_per_s: u64,
     /// Its splits are undone after both sides had no commit for so many seconds. The default
     /// outlasts a weekend, because each split and merge makes the range map larger.

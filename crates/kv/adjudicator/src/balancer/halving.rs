@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Key, KeyRange, KeySet, Span, Stripes, TableKey};
+use meridian_types::{Key, KeySet, Span, Stripes, TableKey};
 
 use super::sample::{Drawn, LEAST_EVIDENCE, Request, Sample};
 use super::stretches::Points;
@@ -36,9 +36,20 @@ pub(super) fn half_of(
     if newer.len() < LEAST_EVIDENCE {
         return None;
     }
-    let anchors = anchors(&older).into_iter();
-    let by_anchor = anchors.flat_map(|anchor| SLACKS.map(|slack| following(&older, anchor, slack)));
-    let parts = by_anchor.flatten().chain([stripes(&older)]);
+    let mut medians = Vec::new();
+    for anchor in anchors(&older) {
+        let keys: Points = older.iter().filter_map(|drawn| weighed(drawn, anchor)).collect();
+        medians.extend(
+            SLACKS
+                .iter()
+                .filter_map(|slack| Some((anchor, keys.median(*slack)?))),
+        );
+    }
+    medians.dedup();
+    let by_anchor = medians
+        .iter()
+        .map(|(anchor, median)| following(&older, *anchor, median));
+    let parts = by_anchor.chain([stripes(&older)]);
     let parts = parts.map(|part| part.intersection(own)).filter(is_possible);
     let shares = parts.map(|part| (larger_share(&newer, &part), part));
     let costs = shares
@@ -58,23 +69,28 @@ fn anchors<'a>(requests: &[Drawn<'a>]) -> Vec<Option<&'a [u8]>> {
     }
     let mut sections = Vec::from_iter(uses.keys().copied());
     sections.sort_by_key(|section| Reverse(uses[section]));
-    [None]
+    let first = (sections.len() > 1).then_some(None);
+    first
         .into_iter()
         .chain(sections.into_iter().take(ANCHORS).map(Some))
         .collect()
 }
 
-/// The keys of the requests that lie in the upper half of the anchor.
-fn following(requests: &[Drawn<'_>], anchor: Option<&[u8]>, slack: f64) -> Option<KeySet> {
-    let key_of = |request: &Request| {
-        let is_anchor = |key: &&Key| anchor.is_none() || section(key.as_ref()) == anchor;
-        request.keys.iter().find(is_anchor).cloned()
-    };
-    let weighed = |drawn: &Drawn<'_>| {
-        let work = drawn.request.work(drawn.request.keys.len());
-        Some((key_of(drawn.request)?, drawn.rate * work))
-    };
-    let median = Points::from_iter(requests.iter().filter_map(weighed)).median(slack)?;
+fn anchor_key<'a>(request: &'a Request, anchor: Option<&[u8]>) -> Option<&'a Key> {
+    let is_anchor = |key: &&Key| anchor.is_none() || section(key.as_ref()) == anchor;
+    request.keys.iter().find(is_anchor)
+}
+
+fn weighed(Drawn { rate, request, .. }: &Drawn<'_>, anchor: Option<&[u8]>) -> Option<(Key, f64)> {
+    Some((
+        anchor_key(request, anchor)?.clone(),
+        rate * request.work(request.keys.len()),
+    ))
+}
+
+/// The keys of the requests whose key in the anchor is at least `median`.
+fn following(requests: &[Drawn<'_>], anchor: Option<&[u8]>, median: &Key) -> KeySet {
+    let by_anchor = |request: &Request| Some(anchor_key(request, anchor)? >= median);
     let painted = |leaves: &dyn Fn(&Request) -> Option<bool>| -> KeySet {
         let sides = requests
             .iter()
@@ -85,21 +101,22 @@ fn following(requests: &[Drawn<'_>], anchor: Option<&[u8]>, slack: f64) -> Optio
         });
         Points::from_iter(points).stretches().into_iter().collect()
     };
-    let first = painted(&|request| Some(key_of(request)? >= median));
+    let first = painted(&by_anchor);
+    if requests.iter().all(|drawn| by_anchor(drawn.request).is_some()) {
+        return first;
+    }
     // Requests without the anchor follow most of their keys, and bring their other indexes along.
-    Some(painted(&|request| {
-        let by_anchor = key_of(request).map(|key| key >= median);
-        Some(by_anchor.unwrap_or_else(|| 2 * request.count_in(&first) > request.keys.len()))
-    }))
+    let by_most = |request: &Request| 2 * request.count_in(&first) > request.keys.len();
+    painted(&|request| by_anchor(request).or_else(|| Some(by_most(request))))
 }
 
 /// Stripes with about half of the keys, in each table that has one.
 fn stripes(requests: &[Drawn<'_>]) -> KeySet {
-    let (mut tables, mut rates) = (BTreeSet::<KeyRange>::new(), BTreeMap::<u64, f64>::new());
+    let (mut tables, mut rates) = (BTreeMap::new(), BTreeMap::<u64, f64>::new());
     for Drawn { rate, request, .. } in requests {
         for key in &request.keys {
             if let Some(table) = TableKey::parse(key.as_ref()) {
-                tables.extend(table.striped_keys());
+                tables.insert(table.table, table);
                 *rates.entry(Stripes::of(key.as_ref()).0).or_default() += rate;
             }
         }
@@ -112,7 +129,8 @@ fn stripes(requests: &[Drawn<'_>]) -> KeySet {
         stripes.0 |= if leaves { stripe } else { 0 };
         lead += if leaves { rate } else { -rate };
     }
-    tables.into_iter().map(|keys| Span { keys, stripes }).collect()
+    let spans = tables.values().flat_map(TableKey::striped_keys);
+    spans.map(|keys| Span { keys, stripes }).collect()
 }
 
 /// The share of the present work that the busier of the two ranges would have.

@@ -13,7 +13,7 @@ use crate::meter::SAMPLES;
 /// Fewer requests say nothing.
 pub(super) const LEAST_EVIDENCE: usize = 16;
 /// The requests of a slow region are collected over so many rounds.
-const ROUNDS: u64 = 8;
+const ROUNDS: u64 = 16;
 /// An owner works about as long on a request as on so many of its keys.
 const REQUEST_COST: f64 = 4.0;
 
@@ -75,7 +75,7 @@ pub(super) struct Drawn<'a> {
     pub(super) request: &'a Request,
 }
 
-/// The regions that have written the range in the last round.
+/// The requests of each region.
 #[derive(Default)]
 pub(super) struct Sample(BTreeMap<String, Writer>);
 
@@ -102,18 +102,22 @@ impl Sample {
                 writer.rate += part.requests_per_s as f64 * count as f64 / all as f64;
             }
         }
-        self.0.retain(|_, writer| writer.fresh > 0);
         for Writer { requests, .. } in self.0.values_mut() {
             let outdated = requests.partition_point(|request| request.round + ROUNDS <= round);
             requests.drain(..outdated.max(requests.len().saturating_sub(2 * SAMPLES)));
         }
+        self.0.retain(|_, writer| !writer.requests.is_empty());
+    }
+
+    /// The regions that have written in the last round. Only they count.
+    fn writers(&self) -> impl Iterator<Item = (&str, &Writer)> {
+        let writers = self.0.iter().filter(|(_, writer)| writer.fresh > 0);
+        writers.map(|(region, writer)| (region.as_str(), writer))
     }
 
     /// Each region with its requests per second.
     pub(super) fn rates(&self) -> impl Iterator<Item = (&str, f64)> {
-        self.0
-            .iter()
-            .map(|(region, writer)| (region.as_str(), writer.rate))
+        self.writers().map(|(region, writer)| (region, writer.rate))
     }
 
     /// The requests of the last round.
@@ -134,7 +138,7 @@ impl Sample {
 
     fn drawn(&self, choose: fn(&Writer, usize) -> std::ops::Range<usize>) -> Vec<Drawn<'_>> {
         let mut drawn = Vec::new();
-        for (region, writer) in &self.0 {
+        for (region, writer) in self.writers() {
             let chosen = writer.requests.range(choose(writer, writer.requests.len()));
             let rate = writer.rate / chosen.len().max(1) as f64;
             drawn.extend(chosen.map(|request| Drawn {

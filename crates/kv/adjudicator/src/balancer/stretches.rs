@@ -8,9 +8,9 @@
 //! Each bound of a span has a price, and more so if it is long. So single keys make no span, and
 //! bounds fall between tenants, where they also hold for keys that the sample lacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Key, KeyRange, TableKey};
+use meridian_types::{Key, KeyRange, KeySet, TableKey};
 
 use crate::meter::section;
 
@@ -49,6 +49,19 @@ fn bounds_between(left: &Key, right: &Key) -> (Option<Key>, Key) {
             one.map_or(Some(shortest.clone()), |table| Key::from(table).prefix_end()),
             other.map_or(shortest, Key::from),
         ),
+    }
+}
+
+/// The keys of an index that lie in a span of [overlaid](Points::overlaid) keys.
+fn within(index: &[u8], span: &KeyRange) -> KeyRange {
+    let key = |bound: &Key| Key::from([index, bound.0.get(1..).unwrap_or_default()].concat());
+    KeyRange {
+        start: key(&span.start),
+        end: span
+            .end
+            .as_ref()
+            .map(key)
+            .or_else(|| Key::from(index).prefix_end()),
     }
 }
 
@@ -112,8 +125,46 @@ impl Points {
         }
     }
 
+    /// The spans that gain most, and that gain by `later` keys too.
+    ///
+    /// Related tables begin with the same tenants, so all indexes are first laid over each other.
+    /// That needs far fewer requests than finding each tenant in each index.
+    pub(super) fn confirmed_by(&self, later: &Self) -> KeySet {
+        let confirmed = |points: &Self, later: &Self| {
+            let mut spans = points.stretches();
+            spans.retain(|span| later.gain_in(span) > 0.0);
+            spans
+        };
+        let tenants = confirmed(&self.overlaid(), &later.overlaid());
+        let indexes = self.indexed().chain(later.indexed()).map(|(index, ..)| index);
+        let spans_in = |index: &[u8]| Vec::from_iter(tenants.iter().map(|tenant| within(index, tenant)));
+        let gain = |span: &KeyRange| self.gain_in(span) + later.gain_in(span);
+        let related = BTreeSet::from_iter(indexes).into_iter().map(spans_in);
+        let related: KeySet = related
+            .filter(|spans| spans.iter().map(gain).sum::<f64>() > 0.0)
+            .flatten()
+            .collect();
+        let others = self.0.iter().filter(|(key, _)| !related.contains(key.as_ref()));
+        let others = confirmed(&Self(others.cloned().collect()), later);
+        related.union(&others.into_iter().collect())
+    }
+
+    /// The keys of tables: the beginning of each one's index, what follows, and its gain.
+    fn indexed(&self) -> impl Iterator<Item = (&[u8], &[u8], f64)> {
+        self.0.iter().filter_map(|(key, gain)| {
+            let (index, rest) = key.0.split_at(TableKey::parse(key.as_ref())?.section_len()?);
+            Some((index, rest, *gain))
+        })
+    }
+
+    /// The keys of tables, with one zero byte in place of their table and index.
+    fn overlaid(&self) -> Self {
+        let overlaid = |(_, rest, gain): (_, &[u8], _)| (Key::from([&[0], rest].concat()), gain);
+        self.indexed().map(overlaid).collect()
+    }
+
     /// What the keys in a span gain by leaving.
-    pub(super) fn gain_in(&self, span: &KeyRange) -> f64 {
+    fn gain_in(&self, span: &KeyRange) -> f64 {
         let from = &self.0[self.0.partition_point(|(key, _)| *key < span.start)..];
         let inside = from.iter().take_while(|(key, _)| span.contains(key.as_ref()));
         inside.map(|(_, gain)| gain).sum()

@@ -71,9 +71,7 @@ impl<'a> Weights<'a> {
         let lengths = stable_lengths(&older, &newer);
         [self, &Self::default()].into_iter().find_map(|weights| {
             let [fitted, judging] = [&older, &newer].map(|half| weights.points(half, region, &lengths));
-            let stretches = fitted.stretches().into_iter();
-            let part: KeySet = stretches.filter(|span| judging.gain_in(span) > 0.0).collect();
-            let part = part.intersection(free);
+            let part = fitted.confirmed_by(&judging).intersection(free);
             let chosen = |is_chosen: fn(usize, usize) -> bool| {
                 let is_chosen =
                     |drawn: &&Drawn<'_>| is_chosen(drawn.request.count_in(&part), drawn.request.keys.len());

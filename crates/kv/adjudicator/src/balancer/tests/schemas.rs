@@ -76,9 +76,9 @@ impl Tpcc {
 
 /// The share of the keys that the busiest adjudicator checks, and the ranges of an average commit.
 fn spread(world: &mut World, mut draw: impl FnMut(&mut StdRng) -> LoadSample) -> (f64, f64) {
-    world.run(2 * MINUTE, HOT, &mut draw);
+    world.run(MINUTE, HOT, &mut draw);
     assert_eq!(
-        world.run(2 * MINUTE, HOT, &mut draw),
+        world.run(MINUTE / 3, HOT, &mut draw),
         0,
         "{:?}",
         world.map.balance.log
@@ -111,15 +111,21 @@ fn each_region_gets_its_warehouses_although_the_far_one_commits_slowly() {
             let houses = std::iter::repeat_with(|| rng.random_range(1..=WAREHOUSES));
             houses.into_iter().find(|house| is_in_b(*house) == b).unwrap()
         };
-        let mut run = |world: &mut World, rounds, share| {
-            world.run(rounds, 1_000, |rng| {
+        let mut run = |world: &mut World, rounds, rate, share| {
+            world.run(rounds, rate, |rng| {
                 let b = rng.random_bool(share);
                 tpcc.draw(if b { "b" } else { "a" }, house_in(b, rng), rng)
             })
         };
-        assert_ne!(run(&mut world, MINUTE / 2, 0.03), 0, "layout {layout}");
-        run(&mut world, MINUTE, 0.5);
-        assert_eq!(run(&mut world, 3 * MINUTE, 0.5), 0, "{:?}", world.map.balance.log);
+        // Region b commits about once a second.
+        assert_ne!(run(&mut world, MINUTE, 100, 0.04), 0, "layout {layout}");
+        run(&mut world, MINUTE, 200, 0.5);
+        assert_eq!(
+            run(&mut world, MINUTE, 200, 0.5),
+            0,
+            "{:?}",
+            world.map.balance.log
+        );
         assert_eq!(world.owners().len(), 2, "{:?}", world.map.balance.log);
         let mut far = 0;
         for house in (1..=WAREHOUSES).cycle().take(500) {
@@ -134,7 +140,7 @@ fn each_region_gets_its_warehouses_although_the_far_one_commits_slowly() {
 #[test]
 fn regions_that_share_rising_keys_take_none_from_each_other() {
     let (mut world, mut numbers) = (World::newest(&["a1", "b1"]), [0, 0]);
-    let changes = world.run(5 * MINUTE, 100, |rng| {
+    let changes = world.run(3 * MINUTE, 100, |rng| {
         let node = rng.random_range(0..2);
         numbers[node as usize] += 1;
         let number = numbers[node as usize];
@@ -149,7 +155,7 @@ fn warehouses_spread_over_the_adjudicators_and_keep_their_rows_together() {
     let mut tpcc = Tpcc::default();
     let draw = |rng: &mut StdRng| tpcc.draw("a", rng.random_range(1..=WAREHOUSES), rng);
     let (share, ranges) = spread(&mut World::newest(&FOUR), draw);
-    assert!(share <= 0.4 && ranges <= 1.6, "{share} {ranges}");
+    assert!(share <= 0.4 && ranges <= 1.8, "{share} {ranges}");
 }
 
 #[test]

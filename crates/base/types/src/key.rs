@@ -255,7 +255,7 @@ impl KeyRange {
 }
 
 /// A write: one key set to a value, or deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Write {
     /// The key.
     pub key: Key,

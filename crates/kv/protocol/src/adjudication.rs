@@ -9,7 +9,7 @@
 //! This is a transaction in one range. A transaction across ranges is decided by the owner of one
 //! of them, its home, after the others have voted. `home` collects the votes, `participant` votes
 //! and applies outcomes, `attempts` answers questions about outcomes, and `close` closes the range
-//! (R12, R13, R19).
+//! (R12, R13, R19). `additions` and `voted_additions` keep counters free of conflicts (R26).
 //!
 //! [`Adjudication`] is the whole state of one owner in one epoch. It assigns the lsns of its
 //! stream. The caller must append each record that it returns, in lsn order and without gaps.
@@ -26,6 +26,7 @@ mod home;
 mod participant;
 mod prepares;
 mod refusal;
+mod voted_additions;
 mod votes;
 
 use std::collections::BTreeSet;
@@ -42,11 +43,13 @@ pub use hand_over::{HandedOver, HandedVote};
 pub use home::{HomeRequest, HomeStep};
 pub use participant::{AttemptEnd, OpenPrepare, PrepareRequest, PrepareTerms, Vote};
 pub use refusal::Refusal;
+pub use voted_additions::VotedAdditions;
 
 use additions::AddedValues;
 use attempts::BarredAttempts;
 use close::RaisedFloors;
 use prepares::Prepares;
+use voted_additions::WantedKeys;
 use votes::PendingCommits;
 
 use crate::closing::{Dependencies, OwnCommits};
@@ -129,6 +132,7 @@ pub struct Adjudication {
     last_lsn: Lsn,
     recent: RecentWrites,
     added: AddedValues,
+    wanted: WantedKeys,
     outcomes: Outcomes,
     own_commits: OwnCommits,
     dependencies: Dependencies,
@@ -162,6 +166,7 @@ impl Adjudication {
             last_lsn: opening.opened,
             recent: RecentWrites::new(limits.recent_writes_bytes, window_low),
             added: AddedValues::default(),
+            wanted: WantedKeys::default(),
             outcomes: Outcomes::new(limits.outcomes, opening.outcome_low),
             own_commits: OwnCommits::new(opening.floor, opening.opened, limits.recent_commits),
             dependencies: Dependencies::default(),

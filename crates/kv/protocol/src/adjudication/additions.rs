@@ -26,7 +26,7 @@ const MAX_VALUE_BYTES: usize = 64 << 10;
 /// The memory overhead of a value and its key.
 const VALUE_OVERHEAD_BYTES: usize = 160;
 
-/// The additions of a commit in one range.
+/// The additions of a commit to the keys of one range, and its other reads there.
 #[derive(Clone, Debug, Default)]
 pub struct Additions {
     /// Each with the value that the commit writes for its key. No key is there twice.
@@ -39,6 +39,15 @@ pub struct Additions {
 impl Additions {
     pub(super) fn has(&self, key: &Key) -> bool {
         self.writes.iter().any(|(addition, _)| addition.key == *key)
+    }
+
+    /// What their keys get. `repeated` is sorted by key.
+    pub(super) fn values<'a>(&'a self, repeated: &'a [Write]) -> impl Iterator<Item = (&'a Key, &'a Bytes)> {
+        self.writes.iter().map(|(Addition { key, .. }, own)| {
+            let position = repeated.binary_search_by_key(&key, |write| &write.key).ok();
+            let value = position.and_then(|position| repeated[position].value.as_ref());
+            (key, value.unwrap_or(own))
+        })
     }
 }
 
@@ -63,13 +72,9 @@ impl Hash for AddedValues {
 }
 
 impl AddedValues {
-    /// Notes the values of a commit. `repeated` is sorted by key.
-    pub(super) fn commit(&mut self, additions: &Additions, repeated: &[Write], at: Timestamp) {
-        for (Addition { key, .. }, own) in &additions.writes {
-            let position = repeated.binary_search_by_key(&key, |write| &write.key).ok();
-            let value = position
-                .and_then(|position| repeated[position].value.as_ref())
-                .unwrap_or(own);
+    /// Notes the values of a commit.
+    pub(super) fn commit<'a>(&mut self, values: impl Iterator<Item = (&'a Key, &'a Bytes)>, at: Timestamp) {
+        for (key, value) in values {
             if value.len() > MAX_VALUE_BYTES {
                 continue;
             }
@@ -101,9 +106,9 @@ impl Adjudication {
         conflict: Refusal,
     ) -> Result<Vec<Write>, Refusal> {
         let outdated = self.outdated_keys(request, additions);
-        let Some(reads) = additions.reads.as_ref().filter(|_| !outdated.is_empty()) else {
+        if outdated.is_empty() || additions.reads.is_none() {
             return Err(conflict);
-        };
+        }
         let txn = request.attempt.txn;
         let others = |keys: &[Key]| -> Vec<Key> {
             let others = keys.iter().filter(|key| !outdated.contains_key(key));
@@ -122,12 +127,9 @@ impl Adjudication {
             },
             ..*request
         })?;
-        if !reads.is_empty() && !is_broken(Rule::AdditionReads) {
-            let since = request.oldest_snapshot();
-            if !self.recent.can_check(since, reads, [&[], &[]]) {
-                return Err(conflict);
-            }
-            refusal_of(self.recent.check_reads(txn, since, reads, &[]))?;
+        match self.check_other_reads(request, additions) {
+            Err(Refusal::SnapshotTooOld { .. }) => return Err(conflict),
+            checked => checked?,
         }
         let mut repeated = Vec::with_capacity(outdated.len());
         for (addition, own) in &additions.writes {
@@ -149,6 +151,24 @@ impl Adjudication {
         }
         repeated.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         Ok(repeated)
+    }
+
+    /// Whether the other reads in this range allow the repetition of an addition.
+    pub(super) fn check_other_reads(
+        &self,
+        request: &CommitRequest<'_>,
+        additions: &Additions,
+    ) -> Result<(), Refusal> {
+        let since = request.oldest_snapshot();
+        match &additions.reads {
+            Some(reads) if reads.is_empty() || is_broken(Rule::AdditionReads) => Ok(()),
+            Some(reads) if self.recent.can_check(since, reads, [&[], &[]]) => {
+                refusal_of(self.recent.check_reads(request.attempt.txn, since, reads, &[]))
+            }
+            _ => Err(Refusal::SnapshotTooOld {
+                window_low: self.recent.window_low(),
+            }),
+        }
     }
 
     /// The keys with additions that were written after the snapshot from which their values were

@@ -130,35 +130,39 @@ impl Adjudication {
                 return refused(refusal);
             }
         };
-        debug_assert!(commit > request.start, "R2");
-        self.recent.commit_all(request.written, attempt.txn, commit);
-        if !request.deleted.is_empty() {
-            self.recent.commit_deletions(request.deleted, attempt.txn, commit);
-        }
-        self.added.commit(additions, &repeated, commit);
-        let lsn = self.record_commit(attempt.txn, commit);
+        let lsn = self.commit_in_one_step(request, additions, &repeated, commit);
         (Decision::Commit { commit, lsn }, repeated)
     }
 
     /// The commit timestamp and the repeated additions, if the request passes all checks.
     fn choose_commit(
-        &self,
+        &mut self,
         request: &CommitRequest<'_>,
         additions: &Additions,
         now: Interval,
         lead: Duration,
     ) -> Result<(Timestamp, Vec<Write>), Refusal> {
         self.admit_as_home(request, now)?;
-        self.admit_keys(request, now)?;
-        let repeated = match self.check_conflicts(request) {
-            Ok(()) => Vec::new(),
-            Err(conflict @ Refusal::Conflict { is_final: true, .. }) if !additions.writes.is_empty() => {
-                self.repeat_additions(request, additions, conflict)?
-            }
-            Err(refusal) => return Err(refusal),
-        };
-        check_locks(request)?;
+        let repeated = self.check_with_additions(request, additions, now)?;
         Ok((self.commit_timestamp(request, now, lead)?, repeated))
+    }
+
+    /// Commits a request whose keys were not promised before. Returns the lsn of its record.
+    pub(super) fn commit_in_one_step(
+        &mut self,
+        request: &CommitRequest<'_>,
+        additions: &Additions,
+        repeated: &[Write],
+        commit: Timestamp,
+    ) -> Lsn {
+        debug_assert!(commit > request.start, "R2");
+        let txn = request.attempt.txn;
+        self.recent.commit_all(request.written, txn, commit);
+        if !request.deleted.is_empty() {
+            self.recent.commit_deletions(request.deleted, txn, commit);
+        }
+        self.added.commit(additions.values(repeated), commit);
+        self.record_commit(txn, commit)
     }
 
     /// Records the decision to commit, and assigns the lsn of the record.
@@ -228,10 +232,28 @@ impl Adjudication {
 
     /// Checks the part of a transaction that touches this range. A conflict is reported rather than
     /// a lock, because waiting would not help then.
-    pub(super) fn check(&self, request: &CommitRequest<'_>, now: Interval) -> Result<(), Refusal> {
+    pub(super) fn check(&mut self, request: &CommitRequest<'_>, now: Interval) -> Result<(), Refusal> {
+        self.check_with_additions(request, &Additions::default(), now)
+            .map(drop)
+    }
+
+    /// Like [`Self::check`]. Returns the additions that had to be repeated, sorted by key.
+    pub(super) fn check_with_additions(
+        &mut self,
+        request: &CommitRequest<'_>,
+        additions: &Additions,
+        now: Interval,
+    ) -> Result<Vec<Write>, Refusal> {
         self.admit_keys(request, now)?;
-        self.check_conflicts(request)?;
-        check_locks(request)
+        let repeated = match self.check_conflicts(request) {
+            Err(conflict @ Refusal::Conflict { is_final: true, .. }) if !additions.writes.is_empty() => {
+                self.repeat_additions(request, additions, conflict)
+            }
+            checked => checked.map(|()| Vec::new()),
+        };
+        let repeated = repeated.inspect_err(|refusal| self.note_refusal(refusal, now))?;
+        check_locks(request)?;
+        Ok(repeated)
     }
 
     /// Whether the keys of the request can be checked for conflicts.

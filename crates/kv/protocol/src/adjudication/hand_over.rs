@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, KnownKeys, Lsn, NodeName, Position, StreamId, Timestamp};
+use meridian_types::{Key, KeyRange, KeySet, KnownKeys, Lsn, NodeName, Position, StreamId, Timestamp};
 
 use super::close::RaisedFloors;
 use super::prepares::TouchedKeys;
@@ -66,12 +66,15 @@ pub struct HandedOver {
 impl HandedOver {
     /// Adds what a new stream with the keys `heir` inherits of a source, which had these `keys` and
     /// was sealed at `last`.
-    pub fn add_source(&mut self, sealed: &Self, last: Lsn, keys: &KeyRange, heir: &KnownKeys<'_>) {
+    pub fn add_source(&mut self, sealed: &Self, last: Lsn, keys: &KeySet, heir: &KnownKeys<'_>) {
         let locks = sealed
             .locks
             .iter()
             .filter_map(|request| request.inherited(keys, heir));
-        self.locks.extend(locks);
+        let (first, others): (Vec<_>, Vec<_>) =
+            locks.partition(|request| request.is_inherited_first(|key| keys.contains(key)));
+        self.locks.splice(..0, first);
+        self.locks.extend(others);
         self.grace = self.grace.max(sealed.grace);
         let writes = sealed
             .recent

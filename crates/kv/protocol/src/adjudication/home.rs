@@ -191,7 +191,7 @@ impl Adjudication {
     }
 
     /// The answer for an attempt whose end is known.
-    fn known(&self, attempt: &Attempt) -> Option<HomeStep> {
+    pub(super) fn known(&self, attempt: &Attempt) -> Option<HomeStep> {
         match self.outcomes.get(attempt.txn) {
             Some(Outcome::Committed { commit, lsn }) => Some(HomeStep::Known { commit, lsn }),
             Some(Outcome::Barred { lsn }) => Some(HomeStep::GaveUp(Refusal::Barred { lsn })),
@@ -233,7 +233,7 @@ impl Adjudication {
 
     /// Bars the attempt before any node is notified. The reason is reported as it is if another
     /// attempt would fail for the same reason, or has to wait for a lock.
-    fn gave_up(&mut self, attempt: Attempt, start: Timestamp, why: Refusal) -> HomeStep {
+    pub(super) fn gave_up(&mut self, attempt: Attempt, start: Timestamp, why: Refusal) -> HomeStep {
         self.bar_attempt(attempt, start);
         if let Some(known) = self
             .known(&attempt)

@@ -17,7 +17,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Interval, Lsn, Timestamp};
 
 use super::prepares::{Ended, TouchedKeys};
-use super::{Adjudication, CommitRequest, Refusal};
+use super::{Additions, Adjudication, CommitRequest, Refusal, VotedAdditions};
 use crate::outcomes::Outcome;
 
 /// The part of a transaction that touches this range, at an owner that is not its home.
@@ -45,6 +45,8 @@ pub enum Vote {
         /// R11: until the outcome is known, no transaction with a start below this may write a key
         /// that the attempt writes or has checked.
         promise: Timestamp,
+        /// R26: only for an attempt with additions.
+        added: Option<Box<VotedAdditions>>,
     },
     /// The attempt must not commit.
     No(Refusal),
@@ -89,8 +91,28 @@ impl Adjudication {
     /// A repeated request gets the same vote, but never a yes after the end of the attempt is
     /// known. Send a yes to the home immediately; it waits for no record.
     pub fn prepare(&mut self, request: &PrepareRequest<'_>, now: Interval, terms: &PrepareTerms) -> Vote {
-        match self.vote(request, now, terms) {
-            Ok((lower, promise)) => Vote::Yes { lower, promise },
+        self.prepare_with_additions(request, None, now, terms)
+    }
+
+    /// Like [`Self::prepare`]. An attempt that has additions in any range comes with its part of
+    /// them, even if that is empty (R26). Its yes waits for [`Self::basis_of_vote`].
+    pub fn prepare_with_additions(
+        &mut self,
+        request: &PrepareRequest<'_>,
+        additions: Option<&Additions>,
+        now: Interval,
+        terms: &PrepareTerms,
+    ) -> Vote {
+        match self.vote(request, additions, now, terms) {
+            Ok((lower, promise)) => {
+                let open = additions.and_then(|_| self.prepares.additions(&request.attempt));
+                let added = open.map(|open| Box::new(open.voted.clone()));
+                Vote::Yes {
+                    lower,
+                    promise,
+                    added,
+                }
+            }
             Err(refusal) => Vote::No(refusal),
         }
     }
@@ -98,6 +120,7 @@ impl Adjudication {
     fn vote(
         &mut self,
         request: &PrepareRequest<'_>,
+        additions: Option<&Additions>,
         now: Interval,
         terms: &PrepareTerms,
     ) -> Result<(Timestamp, Timestamp), Refusal> {
@@ -128,12 +151,15 @@ impl Adjudication {
                 lease_end: self.lease_end,
             });
         }
-        let touched = TouchedKeys::of(request);
+        let mut touched = TouchedKeys::of(request);
+        match additions {
+            Some(additions) => touched.add(self.open_additions(request, additions, now)?),
+            None => self.check(request, now)?,
+        }
         let fits = self.prepares.bytes + touched.bytes <= self.limits.open_bytes;
         if self.prepares.open.len() >= self.limits.open_attempts || !fits {
             return Err(Refusal::Overloaded);
         }
-        self.check(request, now)?;
         let (lower, promise) = self.bounds(request.start, now, terms)?;
         self.promise(&attempt, &touched, request.start, promise);
         let open = OpenPrepare {
@@ -214,6 +240,8 @@ impl Adjudication {
                 return true;
             }
             AttemptEnd::Committed { commit, lsn } if commit >= open.lower && commit <= open.promise => {
+                let values = touched.added.iter().flat_map(|added| &added.values);
+                self.added.commit(values.map(|(key, value)| (key, value)), commit);
                 (commit, lsn)
             }
             // The home knows the transaction from the record of another attempt, which does not say

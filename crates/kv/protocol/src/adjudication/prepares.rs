@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Key, KeyRange, Timestamp};
 
+use super::voted_additions::OpenAdditions;
 use super::{CommitRequest, OpenPrepare};
 
 /// The keys that an open attempt touches here. They are copies, so that the request's buffer is not
@@ -14,6 +15,7 @@ pub(super) struct TouchedKeys {
     pub(super) written: Vec<Key>,
     pub(super) reads: Vec<KeyRange>,
     pub(super) deleted: Vec<KeyRange>,
+    pub(super) added: Option<Box<OpenAdditions>>,
     /// About how much memory it takes.
     pub(super) bytes: usize,
 }
@@ -41,8 +43,21 @@ impl TouchedKeys {
             written,
             reads,
             deleted,
+            added: None,
             bytes,
         }
+    }
+
+    /// Adds the values of the attempt's additions, and protects its other reads.
+    pub(super) fn add(&mut self, added: OpenAdditions) {
+        let values = added.values.iter().map(|(key, value)| key.0.len() + value.len());
+        let sizes = values.chain(added.guarded.iter().map(|key| key.0.len()));
+        self.bytes += sizes
+            .map(|size| 2 * (size + TOUCHED_OVERHEAD_BYTES))
+            .sum::<usize>();
+        self.reads
+            .extend(added.guarded.iter().cloned().map(KeyRange::point));
+        self.added = Some(Box::new(added));
     }
 
     /// Whether the attempt writes here.
@@ -85,6 +100,11 @@ impl Prepares {
         self.by_lower.remove(&(open.lower, *attempt));
         self.bytes -= touched.bytes;
         Some((open, touched))
+    }
+
+    /// What an open vote keeps of its attempt's additions.
+    pub(super) fn additions(&self, attempt: &Attempt) -> Option<&OpenAdditions> {
+        self.open.get(attempt)?.1.added.as_deref()
     }
 
     pub(super) fn ended(&self, attempt: &Attempt) -> Option<Ended> {

@@ -100,7 +100,9 @@ impl PendingCommits {
             return Ok(());
         }
         let (lower, promise) = match vote {
-            Vote::Yes { lower, promise } => (lower, promise),
+            // Its values would be lost: only `decide_with_votes` takes them.
+            Vote::Yes { added: Some(_), .. } => return Err(Refusal::GaveUp),
+            Vote::Yes { lower, promise, .. } => (lower, promise),
             Vote::No(refusal) => return Err(refusal),
         };
         waiting.lower = waiting.lower.max(lower);
@@ -183,6 +185,11 @@ impl PendingCommits {
         }
     }
 
+    /// The vote of a stream on an attempt that does not wait here.
+    pub(super) fn early_vote(&self, attempt: &Attempt, from: StreamId) -> Option<&Vote> {
+        self.early.get(attempt)?.votes.get(&from)
+    }
+
     /// Removes and returns the votes that arrived before their attempt.
     pub(super) fn take_early_votes(&mut self, attempt: &Attempt) -> BTreeMap<StreamId, Vote> {
         let Some(early) = self.early.remove(attempt) else {
@@ -197,9 +204,21 @@ impl PendingCommits {
 /// The vote that satisfies both votes of one stream.
 fn both(before: &Vote, vote: Vote) -> Vote {
     match (before, vote) {
-        (Vote::Yes { lower: a, promise: b }, Vote::Yes { lower: c, promise: d }) => Vote::Yes {
+        (
+            Vote::Yes {
+                lower: a,
+                promise: b,
+                added: first,
+            },
+            Vote::Yes {
+                lower: c,
+                promise: d,
+                added,
+            },
+        ) => Vote::Yes {
             lower: (*a).max(c),
             promise: (*b).min(d),
+            added: first.clone().or(added),
         },
         (no @ Vote::No(_), _) => no.clone(),
         (_, no) => no,

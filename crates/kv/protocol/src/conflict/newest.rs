@@ -53,6 +53,13 @@ impl RecentWrites {
         newest
     }
 
+    /// The open attempts that may write the key after its newest write, or protect it as a read.
+    pub fn protectors(&self, key: &Key) -> BTreeSet<Attempt> {
+        let mut open = self.newest([key], &[]).open;
+        open.extend(self.holds.overlapping(&KeyRange::point(key.clone())));
+        open
+    }
+
     /// Adds what is not remembered key by key.
     fn add_spans(&self, newest: &mut NewestWrite, range: &KeyRange) {
         let spans = self.summary.newest_in(range).max(self.deletions.newest_in(range));

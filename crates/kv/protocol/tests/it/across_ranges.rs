@@ -74,6 +74,7 @@ fn yes(lower: u64, promise: u64) -> Vote {
     Vote::Yes {
         lower: Timestamp(lower),
         promise: Timestamp(promise),
+        added: None,
     }
 }
 
@@ -336,7 +337,7 @@ fn a_successor_continues_with_the_handover_state() {
     assert!(matches!(committed, Decision::Commit { .. }), "{committed:?}");
     let open = attempt(2, 1, THERE);
     let vote = owner.prepare(&request(open, 90, &promised, &read), at(100), &terms(50));
-    let Vote::Yes { lower, promise } = vote else {
+    let Vote::Yes { lower, promise, .. } = vote else {
         panic!("{vote:?}")
     };
     owner.note_dependency(THERE, Lsn(7));
@@ -659,7 +660,7 @@ fn a_vote_on_a_mirrored_key_orders_a_schema_change_and_the_writers_of_rows() {
     };
     let change = attempt(2, 1, THERE);
     let vote = owner.prepare(&request(change, 10, &version, &[]), at(20), &terms(100));
-    let Vote::Yes { lower, promise } = vote else {
+    let Vote::Yes { lower, promise, .. } = vote else {
         panic!("{vote:?}");
     };
     assert!(lower > before, "the change follows the writer that has passed");

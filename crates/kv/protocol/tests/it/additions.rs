@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_protocol::adjudication::{
     Additions, Adjudication, AdjudicationLimits, AttemptEnd, CommitExtras, CommitRequest, Decision,
-    EarlierCheck, Opening, PrepareTerms, Refusal, Vote,
+    EarlierCheck, HomeRequest, HomeStep, Opening, PrepareTerms, Refusal, Vote,
 };
 use meridian_types::{
     Addition, AtomicOperation, Attempt, CommitToken, Epoch, Interval, Key, KeyRange, Lsn, NumberEncoding,
@@ -171,6 +171,12 @@ impl Range {
 
     fn vote(&mut self, txn: &Txn) -> Vote {
         self.owner.prepare(&txn.request(THERE), self.at(), &TERMS)
+    }
+
+    fn vote_adding(&mut self, txn: &Txn) -> Vote {
+        let (request, now) = (txn.request(THERE), self.at());
+        self.owner
+            .prepare_with_additions(&request, Some(&txn.additions), now, &TERMS)
     }
 }
 
@@ -377,4 +383,66 @@ fn a_grant_knows_the_open_votes_on_its_keys() {
     assert_eq!(open(&range, "", &[KeyRange::prefix("a".into())]), 1);
     range.owner.end_prepare(&txn.attempt(THERE), AttemptEnd::Aborted);
     assert_eq!(open(&range, "ad", &[KeyRange::all()]), 0);
+}
+
+#[test]
+fn a_vote_that_was_handed_over_has_no_values_and_does_not_count() {
+    let mut range = Range::new();
+    let txn = range.begin("").adding(0, 1);
+    range.add(0, 5);
+    let Vote::Yes {
+        added: Some(added), ..
+    } = range.vote_adding(&txn)
+    else {
+        panic!("no values");
+    };
+    assert_eq!(added.repeated[0].value, Some("6".into()));
+    range.owner.release();
+    let handed = range.owner.hand_over(usize::MAX);
+    let opening = Opening {
+        range: RangeId(1),
+        stream: HERE,
+        epoch: Epoch(2),
+        floor: handed.floor,
+        lease_end: Timestamp::MAX,
+        opened: handed.released.lsn.next(),
+        outcome_low: Timestamp::ZERO,
+    };
+    range.owner =
+        Adjudication::take_over(opening, handed.released, AdjudicationLimits::default(), &handed).unwrap();
+    let vote = range.vote_adding(&txn);
+    assert!(matches!(vote, Vote::Yes { added: None, .. }), "{vote:?}");
+
+    let (mut home, now) = (Range::new().owner, range.at());
+    let request = HomeRequest {
+        prepare: txn.request(HERE),
+        participants: &[THERE],
+    };
+    home.on_vote(&txn.attempt(HERE), THERE, vote, now);
+    let (step, _) = home.decide_with_votes(&request, &Additions::default(), now, &TERMS);
+    assert_eq!(step, HomeStep::GaveUp(Refusal::GaveUp));
+}
+
+#[test]
+fn overlapping_guards_do_not_starve_a_writer() {
+    let mut range = Range::new();
+    let guard = |range: &mut Range| {
+        let mut reader = range.begin("");
+        reader.additions.reads = Some(keys("a"));
+        let Vote::Yes {
+            added: Some(added), ..
+        } = range.vote_adding(&reader)
+        else {
+            panic!("no yes");
+        };
+        added.stale_read.is_none().then(|| reader.attempt(THERE))
+    };
+    let first = guard(&mut range).unwrap();
+    let writer = range.begin("a");
+    assert_eq!(range.conflict(&writer), ("a".into(), false));
+    assert_eq!(guard(&mut range), None);
+    range.owner.end_prepare(&first, AttemptEnd::Aborted);
+    range.now -= 10;
+    assert_eq!(range.commit(&writer), Ok(None));
+    assert!(guard(&mut range).is_some(), "the writer has passed");
 }

@@ -1,6 +1,6 @@
-//! A formal model of commits across ranges, closed timestamps, takeovers and refreshed snapshots.
-//! stateright visits every state that it can reach, for small sizes. docs/model.md says how to read
-//! it.
+//! A formal model of commits across ranges, closed timestamps, takeovers, refreshed snapshots and
+//! additions. stateright visits every state that it can reach, for small sizes. docs/model.md says
+//! how to read it.
 
 mod invariants;
 mod scenarios;
@@ -114,12 +114,12 @@ fn large_scenarios_keep_all_invariants() {
 mod broken_rules {
     use meridian_types::mutation::Rule;
 
-    use super::invariants::{ASSERTIONS, CLOSURES, CONFLICTS, OUTCOMES, PROMISES};
+    use super::invariants::{ADDITIONS, ASSERTIONS, CLOSURES, CONFLICTS, OUTCOMES, PROMISES};
     use crate::broken_rules::seen;
 
-    /// A rule, the scenario that needs it, and what is violated without it. `OutcomesRecovered` and
-    /// `ClosureWait` belong to services, and are broken in the model's own steps.
-    const NEEDED: [(Rule, &str, &str); 23] = [
+    /// A rule, the scenario that needs it, and what is violated without it. `OutcomesRecovered`,
+    /// `ClosureWait` and `CheckedHome` belong to services, and are broken in the model's own steps.
+    const NEEDED: [(Rule, &str, &str); 30] = [
         (Rule::CommitAfterStart, "writer", ASSERTIONS),
         (Rule::CommitOrder, "old-owner", ASSERTIONS),
         (Rule::ConflictCheck, "writer", CONFLICTS),
@@ -143,6 +143,13 @@ mod broken_rules {
         (Rule::ClosureWait, "validation", CONFLICTS),
         (Rule::ClosureOrder, "validation", CONFLICTS),
         (Rule::PromisedWrites, "crossing", CONFLICTS),
+        (Rule::VotedValues, "counters", CONFLICTS),
+        (Rule::VotedBasis, "lost-counter", ADDITIONS),
+        (Rule::VotedReads, "mutex", ADDITIONS),
+        (Rule::GuardedReads, "mutex", ADDITIONS),
+        (Rule::AdditionReads, "far-mutex", ADDITIONS),
+        (Rule::RepeatedVote, "copies", OUTCOMES),
+        (Rule::CheckedHome, "unequal-copies", OUTCOMES),
     ];
 
     #[test]

@@ -15,6 +15,8 @@ pub const ORDER: &str = "R2, I3: a commit is above its start, and above those be
 pub const PROMISES: &str = "I5: a commit lies within a vote, and a promise within a durable lease";
 pub const CLOSURES: &str = "I4, I6: a closed timestamp names every commit of its range at or below it";
 pub const OUTCOMES: &str = "I9: a transaction commits at most once, and never by an aborted attempt";
+pub const ADDITIONS: &str =
+    "I12: a repeated addition builds on the last write, and its other reads are unchanged";
 pub const ASSERTIONS: &str = "the assertions of the protocol's code hold";
 
 pub fn always() -> Vec<Property<Scenario>> {
@@ -24,6 +26,7 @@ pub fn always() -> Vec<Property<Scenario>> {
         Property::always(PROMISES, promises_hold),
         Property::always(CLOSURES, closed_timestamps_are_true),
         Property::always(OUTCOMES, outcomes_agree),
+        Property::always(ADDITIONS, additions_are_exact),
         Property::always(ASSERTIONS, |_, state: &State| !state.has_panicked),
     ]
 }
@@ -31,8 +34,32 @@ pub fn always() -> Vec<Property<Scenario>> {
 fn first_committer_wins(scenario: &Scenario, state: &State) -> bool {
     all_pairs(state, |own, other| {
         let (first, _) = snapshots(state, own.attempt.txn);
-        let mut keys = scenario.programs[own.attempt.txn].keys();
+        let keys = scenario.programs[own.attempt.txn].keys();
+        let mut keys = keys.filter(|key| own.repeated[*key as usize].is_none());
         other.at <= first || own.at < other.at || !keys.any(|key| scenario.writes(other, key))
+    })
+}
+
+fn additions_are_exact(scenario: &Scenario, state: &State) -> bool {
+    let commits = state.commits();
+    commits.iter().all(|own| {
+        let last_write = |key: Range| {
+            let others = commits
+                .iter()
+                .filter(|other| other.attempt != own.attempt && other.at <= own.at);
+            others
+                .filter(|other| scenario.writes(other, key))
+                .max_by_key(|other| other.at)
+        };
+        let is_exact = |key: Range| {
+            own.repeated[key as usize].is_none_or(|number| {
+                last_write(key).is_some_and(|last| last.at < own.at && number == last.number(key) + 1)
+            })
+        };
+        let (first, _) = snapshots(state, own.attempt.txn);
+        let is_unchanged = |key: &Range| last_write(*key).is_none_or(|last| last.at <= first);
+        let mut reads = scenario.programs[own.attempt.txn].reads.iter();
+        Range::BOTH.into_iter().all(is_exact) && (own.repeated == [None; 2] || reads.all(is_unchanged))
     })
 }
 
@@ -67,7 +94,7 @@ fn closed_timestamps_are_true(scenario: &Scenario, state: &State) -> bool {
 }
 
 fn outcomes_agree(_: &Scenario, state: &State) -> bool {
-    all_pairs(state, |a, b| a.attempt.txn != b.attempt.txn)
+    all_pairs(state, |a, b| a.attempt.original != b.attempt.original)
         && !state
             .commits()
             .iter()
@@ -91,6 +118,34 @@ pub const ALL_COMMIT: Witness = ("all transactions commit", |scenario, state| {
 });
 
 pub const TWO_COMMIT: Witness = ("two transactions commit", |_, state| state.commits().len() == 2);
+
+pub const BOTH_REPEAT: Witness = ("a home and its participant repeat additions", |_, state| {
+    state
+        .commits()
+        .iter()
+        .any(|commit| commit.repeated.iter().all(Option::is_some))
+});
+
+pub const A_REPEATS: Witness = ("an addition to A is repeated", |_, state| {
+    state
+        .commits()
+        .iter()
+        .any(|commit| commit.repeated[Range::A as usize].is_some())
+});
+
+pub const B_REPEATS: Witness = ("an addition to B is repeated", |_, state| {
+    state
+        .commits()
+        .iter()
+        .any(|commit| commit.repeated[Range::B as usize].is_some())
+});
+
+pub const A_COPY_COMMITS: Witness = ("a later copy commits", |_, state| {
+    state
+        .commits()
+        .iter()
+        .any(|commit| commit.attempt.txn != commit.attempt.original)
+});
 
 pub const AN_ABORT: Witness = ("a voter learns of an abort", |_, state| !state.aborted.is_empty());
 

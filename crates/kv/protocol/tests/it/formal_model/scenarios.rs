@@ -1,20 +1,30 @@
 //! The sizes of the model: which transactions run, for how long, and with which faults.
 
+use meridian_types::mutation::{Rule, is_broken};
+
 use super::invariants::{
-    A_RECORD_IS_LOST, A_REFRESH, A_SUCCESSOR_CLOSES, A_SUCCESSOR_COMMITS, ALL_COMMIT, AN_ABORT,
-    CLOSED_OVER_A_VOTE, TWO_COMMIT, Witness,
+    A_COPY_COMMITS, A_RECORD_IS_LOST, A_REFRESH, A_REPEATS, A_SUCCESSOR_CLOSES, A_SUCCESSOR_COMMITS,
+    ALL_COMMIT, AN_ABORT, B_REPEATS, BOTH_REPEAT, CLOSED_OVER_A_VOTE, TWO_COMMIT, Witness,
 };
 use super::state::Range::{A, B};
-use super::state::{Committed, Range};
+use super::state::{AttemptId, Committed, OwnerId, Range};
 
 /// What a transaction does. It has read all of its keys.
 #[derive(Clone, Copy)]
 pub struct Program {
-    /// The first of them is its home.
+    /// The first of them is its home, unless another range is far.
     pub writes: &'static [Range],
     /// Read for update, or by a serializable transaction.
     pub checks: &'static [Range],
     pub refresh: Option<Refresh>,
+    /// R26: the written keys to which it adds 1.
+    pub adds: &'static [Range],
+    /// R26: its other reads, which count only if an addition is repeated.
+    pub reads: &'static [Range],
+    /// A range that it does not write, and that is the farthest.
+    pub far: Option<Range>,
+    /// R22: the program whose id it has.
+    pub copy_of: Option<usize>,
 }
 
 /// Who checks the time between the first snapshot and the start.
@@ -43,16 +53,12 @@ pub struct Scenario {
 }
 
 impl Program {
-    pub fn home(&self) -> Range {
-        self.writes[0]
-    }
-
     pub fn keys(&self) -> impl Iterator<Item = Range> {
         self.writes.iter().chain(self.checks).copied()
     }
 
     pub fn crosses_ranges(&self) -> bool {
-        self.writes.len() + self.checks.len() > 1
+        self.writes.len() + self.checks.len() + self.reads.len() > 1
     }
 
     const fn writing(writes: &'static [Range]) -> Self {
@@ -60,6 +66,32 @@ impl Program {
             writes,
             checks: &[],
             refresh: None,
+            adds: &[],
+            reads: &[],
+            far: None,
+            copy_of: None,
+        }
+    }
+
+    const fn adding(self, adds: &'static [Range]) -> Self {
+        Self { adds, ..self }
+    }
+
+    const fn reading(self, reads: &'static [Range]) -> Self {
+        Self { reads, ..self }
+    }
+
+    const fn far_from(self, range: Range) -> Self {
+        Self {
+            far: Some(range),
+            ..self
+        }
+    }
+
+    const fn copy_of(self, original: usize) -> Self {
+        Self {
+            copy_of: Some(original),
+            ..self
         }
     }
 
@@ -76,6 +108,21 @@ impl Program {
 }
 
 impl Scenario {
+    /// R22.
+    pub fn home(&self, txn: usize) -> Range {
+        let program = &self.programs[txn];
+        let has_copies = self.programs.iter().any(|program| program.copy_of.is_some());
+        let far = program
+            .far
+            .filter(|_| !has_copies || is_broken(Rule::CheckedHome));
+        far.unwrap_or(program.writes[0])
+    }
+
+    pub fn attempt(&self, txn: usize, home: OwnerId) -> AttemptId {
+        let original = self.programs[txn].copy_of.unwrap_or(txn);
+        AttemptId { txn, original, home }
+    }
+
     pub fn writes(&self, commit: &Committed, key: Range) -> bool {
         self.programs[commit.attempt.txn].writes.contains(&key)
     }
@@ -216,8 +263,102 @@ const THREE: Scenario = Scenario {
     ..PLAIN
 };
 
-pub const SMALL: [Scenario; 11] = [
-    THREE, CROSSING, WRITER, READER, CLOSING, TAKEOVER, OLD_OWNER, LOST_VOTER, LOST_HOME, REFRESH, VALIDATION,
+/// Two commits add to both keys, with different homes (R26).
+const COUNTERS: Scenario = Scenario {
+    name: "counters",
+    programs: &[
+        Program::writing(&[A, B]).adding(&[A, B]),
+        Program::writing(&[B, A]).adding(&[A, B]),
+    ],
+    witnesses: &[BOTH_REPEAT, AN_ABORT],
+    ..PLAIN
+};
+
+/// A participant builds on its own record, and is taken over.
+const LOST_COUNTER: Scenario = Scenario {
+    name: "lost-counter",
+    programs: &[
+        Program::writing(&[A, B]).adding(&[B]),
+        Program::writing(&[B]).adding(&[B]),
+    ],
+    takeovers: &[B],
+    witnesses: &[B_REPEATS, A_RECORD_IS_LOST],
+    ..PLAIN
+};
+
+/// The home's counter is a mutex for a key of the participant.
+const MUTEX: Scenario = Scenario {
+    name: "mutex",
+    programs: &[
+        Program::writing(&[A]).adding(&[A]).reading(&[B]),
+        Program::writing(&[A, B]).adding(&[A]),
+    ],
+    witnesses: &[A_REPEATS, AN_ABORT],
+    ..PLAIN
+};
+
+/// The participant's counter is a mutex for a key of the home, which is only read.
+const FAR_MUTEX: Scenario = Scenario {
+    name: "far-mutex",
+    programs: &[
+        Program::writing(&[B]).adding(&[B]).reading(&[A]).far_from(A),
+        Program::writing(&[A, B]).adding(&[B]),
+    ],
+    witnesses: &[B_REPEATS, AN_ABORT],
+    ..PLAIN
+};
+
+/// Write skew, in which each home is only checked.
+const CHECKED_HOME: Scenario = Scenario {
+    name: "checked-home",
+    programs: &[
+        Program::writing(&[B]).checking(&[A]).far_from(A),
+        Program::writing(&[A]).checking(&[B]).far_from(B),
+    ],
+    until: 3,
+    closes: &[B],
+    witnesses: &[ALL_COMMIT, CLOSED_OVER_A_VOTE, AN_ABORT],
+    ..PLAIN
+};
+
+/// Two copies of a transaction with different homes (R22).
+const COPIES: Scenario = Scenario {
+    name: "copies",
+    programs: &[Program::writing(&[A, B]), Program::writing(&[B, A]).copy_of(0)],
+    until: 3,
+    witnesses: &[A_COPY_COMMITS, AN_ABORT],
+    ..PLAIN
+};
+
+/// Only one of two copies checks the far range.
+const UNEQUAL_COPIES: Scenario = Scenario {
+    name: "unequal-copies",
+    programs: &[
+        Program::writing(&[A]).checking(&[B]).far_from(B),
+        Program::writing(&[A]).copy_of(0),
+    ],
+    ..COPIES
+};
+
+pub const SMALL: [Scenario; 18] = [
+    COUNTERS,
+    LOST_COUNTER,
+    MUTEX,
+    FAR_MUTEX,
+    CHECKED_HOME,
+    COPIES,
+    UNEQUAL_COPIES,
+    THREE,
+    CROSSING,
+    WRITER,
+    READER,
+    CLOSING,
+    TAKEOVER,
+    OLD_OWNER,
+    LOST_VOTER,
+    LOST_HOME,
+    REFRESH,
+    VALIDATION,
 ];
 
 pub const LARGE: [Scenario; 3] = [

@@ -24,6 +24,8 @@ pub struct OwnerId(pub Range, pub usize);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AttemptId {
     pub txn: usize,
+    /// The first of the transactions that share its id (R22).
+    pub original: usize,
     pub home: OwnerId,
 }
 
@@ -74,8 +76,11 @@ pub enum Record {
     /// An `Opened` or `Lease` record, with the end of the lease.
     Lease(Timestamp),
     /// The writes of a transaction in all ranges, with its commit timestamp.
-    Commit(AttemptId, Timestamp),
+    Commit(AttemptId, Timestamp, Repeated),
 }
+
+/// R26: by range, the number that has replaced the transaction's own.
+pub type Repeated = [Option<i64>; 2];
 
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Owner {
@@ -94,6 +99,10 @@ pub struct Yes {
     pub attempt: AttemptId,
     pub lower: Timestamp,
     pub promise: Timestamp,
+    /// R26: the number that the participant has computed.
+    pub repeated: Option<i64>,
+    /// R26: one of the other reads has changed, or may change.
+    pub has_stale_read: bool,
 }
 
 /// R19: an answer to `RaiseFloor`, which leaves when `lsn` is committed.
@@ -120,6 +129,7 @@ pub struct Committed {
     pub attempt: AttemptId,
     pub at: Timestamp,
     pub lsn: Lsn,
+    pub repeated: Repeated,
 }
 
 impl Range {
@@ -146,15 +156,25 @@ impl AttemptId {
     pub fn name(self) -> Attempt {
         let OwnerId(range, epoch) = self.home;
         Attempt {
-            txn: TxnId(uuid::Uuid::from_u128(self.txn as u128 + 1)),
-            number: 0,
+            txn: TxnId(uuid::Uuid::from_u128(self.original as u128 + 1)),
+            number: u32::try_from(self.txn).unwrap(),
             home: range.stream(),
             home_epoch: Epoch(epoch as u64),
         }
     }
 }
 
+/// What a transaction has computed from its snapshot. Only its identity matters.
+pub fn own_number(txn: usize) -> i64 {
+    100 * (i64::try_from(txn).unwrap() + 1)
+}
+
 impl Committed {
+    /// What it writes for this key.
+    pub fn number(&self, key: Range) -> i64 {
+        self.repeated[key as usize].unwrap_or(own_number(self.attempt.txn))
+    }
+
     /// Whether it lies at or before these positions of the two streams.
     pub fn is_within(&self, positions: [Lsn; 2]) -> bool {
         self.lsn <= positions[self.attempt.home.0 as usize]
@@ -176,8 +196,13 @@ impl State {
         let mut commits = Vec::new();
         for stream in &self.streams {
             for (lsn, record) in (1..).map(Lsn).zip(&stream.log) {
-                if let Record::Commit(attempt, at) = *record {
-                    commits.push(Committed { attempt, at, lsn });
+                if let Record::Commit(attempt, at, repeated) = *record {
+                    commits.push(Committed {
+                        attempt,
+                        at,
+                        lsn,
+                        repeated,
+                    });
                 }
             }
         }

@@ -4,19 +4,21 @@
 use std::time::Duration;
 
 use meridian_protocol::adjudication::{
-    Adjudication, AdjudicationLimits, AttemptAnswer, AttemptEnd, CommitExtras, CommitRequest, Decision,
-    EarlierCheck, HomeRequest, HomeStep, Opening, PrepareTerms, Vote,
+    Additions, Adjudication, AdjudicationLimits, AttemptAnswer, AttemptEnd, CommitExtras, CommitRequest,
+    Decision, EarlierCheck, HomeRequest, HomeStep, Opening, PrepareTerms, Refusal, Vote, VotedAdditions,
 };
 use meridian_protocol::closing::{Closure, FeedGate};
 use meridian_protocol::lease::{Lease, LeasePolicy};
 use meridian_protocol::outcomes::Commits;
 use meridian_protocol::takeover::RecoveredLog;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Epoch, Interval, KeyRange, Lsn, Timestamp};
+use meridian_types::{
+    Addition, AtomicOperation, Epoch, Interval, KeyRange, Lsn, NumberEncoding, Timestamp, Write,
+};
 
 use super::scenarios::{Refresh, Scenario};
 use super::state::{
-    AttemptId, Closed, Hashed, Owner, OwnerId, Raised, Range, Record, State, Stream, Txn, Yes,
+    AttemptId, Closed, Hashed, Owner, OwnerId, Raised, Range, Record, State, Stream, Txn, Yes, own_number,
 };
 
 const TICK: Duration = Duration::from_nanos(1);
@@ -90,7 +92,8 @@ impl Scenario {
             self.steps_of_txn(state, txn, steps);
         }
         for vote in &state.votes {
-            if state[vote.attempt.home].code.is_waiting(&vote.attempt.name()) {
+            let is_waiting = state[vote.attempt.home].code.is_waiting(&vote.attempt.name());
+            if is_waiting || self.has_additions(vote.attempt.txn) {
                 steps.push(Step::Count(*vote));
             }
         }
@@ -116,8 +119,8 @@ impl Scenario {
             (Txn::Reading { .. }, _) => steps.push(Step::Refresh(txn)),
             // It tries every owner that its home has had, in any order and as often as it likes.
             (Txn::Committing { .. }, _) => {
-                for home in state.owners(program.home()) {
-                    let attempt = AttemptId { txn, home };
+                for home in state.owners(self.home(txn)) {
+                    let attempt = self.attempt(txn, home);
                     steps.push(Step::Request(attempt));
                     if program.crosses_ranges() {
                         steps_across_ranges(state, attempt, steps);
@@ -170,31 +173,8 @@ impl Scenario {
                 .is_unchanged(state, txn, applied)
                 .then(|| fix_start(state, txn))?,
             Step::Request(attempt) => self.request(state, attempt),
-            Step::Prepare(attempt, voter) => {
-                let prepare = |code: &mut Adjudication, request: CommitRequest<'_>| {
-                    code.prepare(&request, now, &self.terms())
-                };
-                if let Vote::Yes { lower, promise } = self.deliver(state, attempt, voter, prepare) {
-                    state.votes.insert(Yes {
-                        attempt,
-                        lower,
-                        promise,
-                    });
-                }
-            }
-            Step::Count(Yes {
-                attempt,
-                lower,
-                promise,
-            }) => {
-                let (from, vote) = (attempt.home.0.other().stream(), Vote::Yes { lower, promise });
-                let step = state[attempt.home]
-                    .code
-                    .change(|code| code.on_vote(&attempt.name(), from, vote, now));
-                if let HomeStep::Commit { commit, .. } = step {
-                    append(state, attempt.home, Record::Commit(attempt, commit));
-                }
-            }
+            Step::Prepare(attempt, voter) => self.prepare(state, attempt, voter),
+            Step::Count(yes) => self.count(state, yes),
             Step::GiveUp(attempt) => {
                 _ = state[attempt.home]
                     .code
@@ -253,26 +233,123 @@ impl Scenario {
         Some(())
     }
 
-    /// The home decides a transaction in one range immediately. Otherwise it waits for the vote.
+    /// The home decides a transaction in one range immediately. Otherwise it waits for the vote,
+    /// or with additions, needs to have it already. Services let that request wait, which equals a
+    /// later delivery.
     fn request(&self, state: &mut State, attempt: AttemptId) {
         let (now, home) = (clock(state), attempt.home);
-        if self.programs[attempt.txn].crosses_ranges() {
-            let participants = &[home.0.other().stream()];
-            self.deliver(state, attempt, home, |code, prepare| {
-                code.begin_home(
-                    &HomeRequest {
-                        prepare,
-                        participants,
-                    },
+        let (additions, participants) = (self.additions(attempt.txn, home.0), &[home.0.other().stream()]);
+        let decided = self.deliver(state, attempt, home, |code, prepare| {
+            if !self.programs[attempt.txn].crosses_ranges() {
+                return match code.decide_with_additions(
+                    &prepare,
+                    &additions.unwrap_or_default(),
                     now,
-                    &self.terms(),
-                )
-            });
-        } else if let Decision::Commit { commit, .. } = self.deliver(state, attempt, home, |code, request| {
-            code.decide(&request, now, self.lead())
-        }) {
-            append(state, home, Record::Commit(attempt, commit));
+                    self.lead(),
+                ) {
+                    (Decision::Commit { commit, .. }, repeated) => Some((commit, repeated)),
+                    _ => None,
+                };
+            }
+            let request = HomeRequest {
+                prepare,
+                participants,
+            };
+            let step = match additions {
+                Some(additions) => code.decide_with_votes(&request, &additions, now, &self.terms()),
+                None => (code.begin_home(&request, now, &self.terms()), Vec::new()),
+            };
+            match step {
+                (HomeStep::Commit { commit, .. }, repeated) => Some((commit, repeated)),
+                _ => None,
+            }
+        });
+        if let Some((commit, repeated)) = decided {
+            let repeated = Range::BOTH.map(|range| number_of(range, &repeated));
+            append(state, home, Record::Commit(attempt, commit, repeated));
         }
+    }
+
+    /// A yes that has to wait for a record leaves when the request is delivered again.
+    fn prepare(&self, state: &mut State, attempt: AttemptId, voter: OwnerId) {
+        let (now, additions) = (clock(state), self.additions(attempt.txn, voter.0));
+        let vote = self.deliver(state, attempt, voter, |code, request| {
+            code.prepare_with_additions(&request, additions.as_ref(), now, &self.terms())
+        });
+        let basis = state[voter].code.basis_of_vote(&attempt.name());
+        if let Vote::Yes {
+            lower,
+            promise,
+            added,
+        } = vote
+            && basis.is_none_or(|lsn| lsn <= state[voter].committed)
+        {
+            let added = added.unwrap_or_default();
+            state.votes.insert(Yes {
+                attempt,
+                lower,
+                promise,
+                repeated: number_of(voter.0, &added.repeated),
+                has_stale_read: added.stale_read.is_some(),
+            });
+        }
+    }
+
+    fn count(&self, state: &mut State, yes: Yes) {
+        let Yes {
+            attempt,
+            lower,
+            promise,
+            ..
+        } = yes;
+        let (now, from) = (clock(state), attempt.home.0.other());
+        let write = |number: i64| Write {
+            key: from.key(),
+            value: Some(number.to_string().into()),
+        };
+        let added = self.has_additions(attempt.txn).then(|| {
+            Box::new(VotedAdditions {
+                repeated: Vec::from_iter(yes.repeated.map(write)),
+                stale_read: yes.has_stale_read.then_some(Refusal::GaveUp),
+            })
+        });
+        let vote = Vote::Yes {
+            lower,
+            promise,
+            added,
+        };
+        let step = state[attempt.home]
+            .code
+            .change(|code| code.on_vote(&attempt.name(), from.stream(), vote, now));
+        if let HomeStep::Commit { commit, .. } = step {
+            append(state, attempt.home, Record::Commit(attempt, commit, [None; 2]));
+        }
+    }
+
+    fn has_additions(&self, txn: usize) -> bool {
+        !self.programs[txn].adds.is_empty()
+    }
+
+    /// R26: the part of a transaction's additions in this range, if it has any at all.
+    fn additions(&self, txn: usize, range: Range) -> Option<Additions> {
+        let program = &self.programs[txn];
+        let addition = Addition {
+            key: range.key(),
+            prefix: 0,
+            suffix: 0,
+            encoding: NumberEncoding::Text,
+            operation: AtomicOperation::Add,
+            operand: 1,
+            low: 0,
+            high: i64::MAX,
+        };
+        let write = (addition, own_number(txn).to_string().into());
+        self.has_additions(txn).then(|| Additions {
+            writes: Vec::from_iter(program.adds.contains(&range).then_some(write)),
+            reads: Some(Vec::from_iter(
+                program.reads.contains(&range).then(|| range.key()),
+            )),
+        })
     }
 
     /// Hands an owner the part of a transaction that touches its range.
@@ -374,6 +451,15 @@ fn steps_across_ranges(state: &State, attempt: AttemptId, steps: &mut Vec<Step>)
     }
 }
 
+fn number_of(range: Range, repeated: &[Write]) -> Option<i64> {
+    let value = repeated
+        .iter()
+        .find(|write| write.key == range.key())?
+        .value
+        .as_ref()?;
+    Some(NumberEncoding::Text.decode(value)?.0)
+}
+
 /// All clocks are exact. Messages take any time, so owners still see stale timestamps.
 fn clock(state: &State) -> Interval {
     Interval {
@@ -465,7 +551,7 @@ fn take_over(state: &mut State, range: Range) {
     for (lsn, record) in (1..).map(Lsn).zip(&stream.log) {
         match *record {
             Record::Lease(end) => recovered.on_lease(lsn, end),
-            Record::Commit(attempt, commit) => {
+            Record::Commit(attempt, commit, _) => {
                 recovered.on_commit(lsn, commit);
                 commits.push(attempt.name().txn, commit, lsn);
             }

@@ -229,7 +229,7 @@ impl World {
         let before = owner.real.open_prepare(&attempt).cloned();
         let lease_end = owner.real.lease_end();
         let vote = owner.real.prepare(&request, clock, &terms);
-        if let Vote::Yes { lower, promise } = vote {
+        if let Vote::Yes { lower, promise, .. } = vote {
             match before {
                 Some(open) => assert_eq!((open.lower, open.promise), (lower, promise), "the same answer"),
                 None => self.oracle.votes.entry((attempt, range)).or_default().push(Yes {

@@ -1,10 +1,15 @@
 //! The messages between adjudicators, and their conversion from and to protobuf.
 
+use meridian_protocol::adjudication::{Refusal, VotedAdditions};
 use meridian_rpc::error::{KvError, KvResult};
+use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{
-    AttemptEnd, Decided, ExchangeMessage, GaveUp, Vote, attempt_end, exchange_message,
+    self, AttemptEnd, Decided, ExchangeMessage, GaveUp, Refused, Vote, WriteRecord, attempt_end,
+    exchange_message,
 };
-use meridian_types::{Attempt, NodeName, Position, StreamId, Timestamp};
+use meridian_types::{Attempt, Key, NodeName, Position, StreamId, Timestamp, Write};
+
+use crate::request::to_wire;
 
 pub(crate) use meridian_rpc::internal::vote::Vote as PeerVote;
 
@@ -97,5 +102,40 @@ impl TryFrom<ExchangeMessage> for PeerMessage {
             start: Timestamp(message.start),
             content,
         })
+    }
+}
+
+/// Why another owner voted no. A lock, and what is final for the transaction, are passed on;
+/// anything else may differ for the next attempt.
+pub(crate) fn refusal_from_wire(refused: Refused) -> Refusal {
+    let with = Timestamp(refused.with);
+    match refused.reason() {
+        Reason::Conflict => Refusal::Conflict {
+            key: Key(refused.key),
+            with,
+            is_final: true,
+        },
+        Reason::Locked => Refusal::Locked {
+            key: Key(refused.key),
+        },
+        Reason::SnapshotTooOld => Refusal::SnapshotTooOld { window_low: with },
+        _ if refused.is_repeated => Refusal::AskHome,
+        _ => Refusal::GaveUp,
+    }
+}
+
+/// What a yes of the owner `node` says about additions (R26).
+pub(crate) fn added_to_wire(added: VotedAdditions, node: &NodeName) -> internal::VotedAdditions {
+    internal::VotedAdditions {
+        repeated_writes: added.repeated.into_iter().map(Into::into).collect(),
+        stale_read: added.stale_read.map(|refusal| to_wire(&refusal, node)),
+    }
+}
+
+pub(crate) fn added_from_wire(added: internal::VotedAdditions) -> VotedAdditions {
+    let write = |WriteRecord { key, value }| Write { key: Key(key), value };
+    VotedAdditions {
+        repeated: added.repeated_writes.into_iter().map(write).collect(),
+        stale_read: added.stale_read.map(refusal_from_wire),
     }
 }

@@ -82,6 +82,8 @@ pub(crate) struct CommitWork {
     pub(crate) ignores_locks: bool,
     /// R25: what is checked from earlier snapshots in this range.
     pub(crate) earlier: Vec<EarlierCheck>,
+    /// R26: set if the transaction has additions, perhaps only in other ranges.
+    pub(crate) adding: Option<Box<AddingWrites>>,
     pub(crate) role: RangeRole,
     /// The part of the queue's memory that it uses.
     pub(crate) bytes: usize,
@@ -97,17 +99,25 @@ impl CommitWork {
         }
     }
 
+    /// R26: the keys that are checked here if an addition is repeated.
+    pub(crate) fn addition_reads(&self) -> &[Key] {
+        let reads = self
+            .adding
+            .as_ref()
+            .and_then(|adding| adding.additions.reads.as_deref());
+        reads.unwrap_or_default()
+    }
+
     /// What locks can hold up.
     pub(crate) fn keys(&self) -> CommitKeys<'_> {
         if self.ignores_locks {
             return CommitKeys::default();
         }
-        let adding = self.home().and_then(|home| home.adding.as_ref());
         CommitKeys {
             locker: self.locker,
             has_waited: self.has_waited,
             written: &self.written,
-            added: adding.map_or(&[], |adding| &adding.keys),
+            added: self.adding.as_ref().map_or(&[], |adding| &adding.keys),
             deleted: &self.deleted,
             reads: &self.reads,
         }
@@ -154,15 +164,19 @@ pub(crate) struct HomeData {
     pub(crate) waits_for_turn: bool,
     /// R25: its first snapshot, if it has taken several.
     pub(crate) first_start: Option<Timestamp>,
-    pub(crate) adding: Option<Box<AddingWrites>>,
 }
 
-/// The writes of a commit that has additions (R26).
+/// The additions of a commit in this range (R26).
 pub(crate) struct AddingWrites {
     /// The keys of the additions, sorted.
     pub(crate) keys: Vec<Key>,
     pub(crate) additions: Additions,
+    /// The writes of all ranges; empty at a participant.
     pub(crate) set: WriteSet,
+    /// Its sender lets it wait for open votes.
+    pub(crate) may_wait: bool,
+    /// Set when it first waits.
+    pub(crate) waits_until: Option<Instant>,
 }
 
 impl AddingWrites {

@@ -39,13 +39,13 @@ mod resolve;
 mod send;
 mod verdict;
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_protocol::locks::is_version_key;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{CommitBasis, DeletedRange, Refused, WriteSet};
@@ -53,12 +53,14 @@ use meridian_rpc::v1::hop::Kind;
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{
-    Attempt, CommitToken, Epoch, Key, KeyRange, LEASES_PREFIX, NodeName, RangeMap, StreamId, TABLES_PREFIX,
-    Timestamp, Write, is_table_key,
+    Attempt, ClusterVersion, CommitToken, Epoch, Key, KeyRange, LEASES_PREFIX, NodeName, RangeMap, StreamId,
+    TABLES_PREFIX, Timestamp, Write, is_table_key,
 };
 use tokio::time::Instant;
 
-use crate::plan::Plan;
+use crate::counters::stable_hash;
+use crate::locks::Places;
+use crate::plan::{HomeHints, Plan};
 use crate::processor::Processor;
 use crate::trace::Span;
 use crate::txn::{CommitStart, CommitWork, Committed, Ending, Txn};
@@ -94,6 +96,8 @@ pub(crate) struct Prepared {
     has_waited: bool,
     /// Mirrors may check its control keys (R36).
     uses_mirrors: bool,
+    /// The tables whose locks have held it up, and that the mirror of this region has then checked.
+    asked_near: Vec<Key>,
     home: StreamId,
     /// The writes to all ranges, encoded as in the journal.
     write_set: bytes::Bytes,
@@ -159,20 +163,45 @@ impl Prepared {
     /// Groups the keys again if the range map has changed.
     fn regroup(&mut self, map: &RangeMap) -> KvResult<()> {
         if !self.matches_map(map) {
-            self.plan = Plan::new(map, &self.written, &self.deleted, &self.reads, self.uses_mirrors)?;
+            self.asked_near.clear();
+            self.group(map)?;
         }
         Ok(())
     }
 
-    /// Whether the commit was held up by the mirror of a lock, which its own locks may let it pass.
-    /// Only the key's owner knows these, so the next attempt asks that one.
-    fn leaves_mirrors(&mut self, error: &KvError, map: &RangeMap) -> KvResult<bool> {
-        let is_at_mirror = matches!(error, KvError::Conflict { key, .. } if self.plan.checks_at_mirror(key));
-        if !(is_at_mirror && verdict::is_locked(error) && self.options.locker().is_some()) {
+    fn group(&mut self, map: &RangeMap) -> KvResult<()> {
+        self.plan = Plan::new(map, &self.written, &self.deleted, &self.reads, self.uses_mirrors)?;
+        self.options
+            .plan_additions(&mut self.plan, map, self.uses_mirrors);
+        Ok(())
+    }
+
+    /// Whether a lock has held the commit up at a range that may not know its own locks, which
+    /// could let it pass. The next attempt then asks one that does: the mirror that grants the weak
+    /// locks of this region, and at last the key's owner.
+    fn moves_check(&mut self, error: &KvError, places: Places<'_>) -> KvResult<bool> {
+        let KvError::Conflict { key, .. } = error else {
+            return Ok(false);
+        };
+        if !verdict::is_locked(error) || self.options.locker().is_none() {
+            return Ok(false);
+        }
+        let check = KeyRange::point(key.clone());
+        if is_version_key(key.as_ref())
+            && !self.asked_near.contains(key)
+            && let Some(near) = places.near_mirror(&check)
+            && let Some(at) = self.reads.iter().position(|read| *read == check)
+        {
+            self.asked_near.push(key.clone());
+            if self.plan.move_read(at, near) {
+                return Ok(true);
+            }
+        }
+        if !self.plan.checks_at_mirror(key) {
             return Ok(false);
         }
         self.uses_mirrors = false;
-        self.plan = Plan::new(map, &self.written, &self.deleted, &self.reads, false)?;
+        self.group(places.map)?;
         Ok(true)
     }
 }
@@ -279,8 +308,10 @@ impl Processor {
         options.fit(&write_set, &reads)?;
         options.drop_covered_checks(start);
         let map = self.owners.map();
-        let plan = Plan::new(&map, &written, &deleted, &reads, true)?;
-        let home = self.choose_home(&map, &plan, &written, &deleted)?;
+        let mut plan = Plan::new(&map, &written, &deleted, &reads, true)?;
+        options.plan_additions(&mut plan, &map, true);
+        let hints = self.home_hints(&map, txn, &plan, options);
+        let home = self.choose_home(&map, &plan, &hints, &written, &deleted)?;
         if let Some(demand) = demand {
             Box::pin(self.disks.admit(demand, home, &written, deadline)).await?;
         }
@@ -297,6 +328,7 @@ impl Processor {
             options,
             has_waited: false,
             uses_mirrors: true,
+            asked_near: Vec::new(),
             home,
             write_set,
             written,
@@ -308,19 +340,50 @@ impl Processor {
         })
     }
 
+    fn home_hints(&self, map: &RangeMap, txn: &Txn, plan: &Plan, options: &CommitOptions) -> HomeHints {
+        if plan.streams().nth(1).is_none() || map.cluster_version < ClusterVersion::HARMLESS_SPLITS {
+            return HomeHints::default();
+        }
+        let added = options.additions().iter().map(|addition| &addition.key[..]);
+        let busiest = self.counters.busiest(added.take_while(|_| plan.has_additions));
+        let holds = |key| {
+            plan.streams()
+                .find(|stream| plan.part(*stream).is_some_and(|part| part.keys.contains(key)))
+        };
+        HomeHints {
+            // R22: copies may check other keys, but SQL engines send none.
+            may_be_unwritten: txn.options.changes_tables || is_broken(Rule::CheckedHome),
+            busy: busiest.as_ref().and_then(|busiest| holds(busiest.key)),
+            is_saturated: busiest.is_some_and(|busiest| busiest.is_saturated),
+            txn: Some(txn.id),
+        }
+    }
+
+    /// Notes which additions of a commit across ranges were repeated.
+    fn note_counters(&self, prepared: &Prepared) {
+        if prepared.plan.has_additions && !prepared.plan.is_single_range(prepared.home) {
+            let repeated = prepared.guard.txn.repeated_keys();
+            for addition in prepared.options.additions() {
+                self.counters
+                    .note(&addition.key, repeated.contains(&addition.key));
+            }
+        }
+    }
+
     /// R22: copies of a transaction may write different records for its expiries, so only the
     /// ranges of its other keys can be the home.
     fn choose_home(
         &self,
         map: &RangeMap,
         plan: &Plan,
+        hints: &HomeHints,
         written: &[Key],
         deleted: &[KeyRange],
     ) -> KvResult<StreamId> {
         let round_trip = |stream: StreamId| self.round_trip(stream);
         match written.partition_point(|key| key.as_ref() < LEASES_PREFIX) {
-            own if own == 0 || own == written.len() => plan.choose_home(round_trip),
-            own => Plan::new(map, &written[..own], deleted, &[], true)?.choose_home(round_trip),
+            own if own == 0 || own == written.len() => plan.choose_home(hints, round_trip),
+            own => Plan::new(map, &written[..own], deleted, &[], true)?.choose_home(hints, round_trip),
         }
     }
 
@@ -397,6 +460,7 @@ impl Processor {
         let known = Instant::now();
         self.figures.attempts.record(known - sent);
         let commit = ended.map_err(|error| explain_old_nodes(error, prepared))?;
+        self.note_counters(prepared);
         if is_broken(Rule::CommitWait) {
             return Ok(Committed { commit, token });
         }
@@ -423,10 +487,7 @@ impl Processor {
 
 /// Where the numbers of attempts begin for one copy of a transaction: a hash below 2^31.
 fn first_number(node: &NodeName, start: Timestamp) -> u32 {
-    // `DefaultHasher::new` has fixed keys, so a simulation is deterministic.
-    let mut hasher = DefaultHasher::new();
-    (&node.0, start.0).hash(&mut hasher);
-    u32::try_from(hasher.finish() >> 33).unwrap_or_default()
+    u32::try_from(stable_hash((&node.0, start.0)) >> 33).unwrap_or_default()
 }
 
 /// The payload of the journal entry, and the written keys in their order.

@@ -12,6 +12,8 @@
 //!
 //! Only the last costs an additional round trip, and only for ids that are not later than all that
 //! the retired stream has committed.
+//!
+//! SQL engines send no copies, so their home may also be a range that they only check.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

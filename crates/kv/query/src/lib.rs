@@ -7,7 +7,7 @@
 //! | `txn` | one transaction: what must happen in the client's order |
 //! | `buffer`, `read_set`, `overlay`, `scan`, `cursor` | own writes, checked reads, and reads through both |
 //! | `stateless` | reads without a transaction |
-//! | `plan` | which ranges a commit touches, and its home |
+//! | `plan`, `counters` | which ranges a commit touches, and its home |
 //! | `commit`, `outcome`, `execute` | commit attempts and their outcomes |
 //! | `range_changes` | prepares for the streams that follow a split or merge |
 //! | `locks` | passes requests for locks on to the owners, and finds deadlocks across ranges |
@@ -31,6 +31,7 @@ mod client;
 mod commit;
 mod config;
 mod copies;
+mod counters;
 mod cursor;
 mod delays;
 mod deleted;

@@ -3,23 +3,30 @@
 //! R36: a write of a mirrored key goes to all of its mirrors. A check of one goes to a mirror that
 //! takes part anyway, unless the key's own range does.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{DeletedRange, ReadRange};
 use meridian_rpc::shorten::ShortKey;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{Key, KeyRange, KnownKeys, Mirror, RangeMap, RangeMapEntry, StreamId};
+use meridian_types::{Key, KeyRange, KeySet, KnownKeys, Mirror, RangeMap, RangeMapEntry, StreamId, TxnId};
+use smallvec::SmallVec;
+
+use crate::counters::stable_hash;
 
 /// What a transaction writes and checks in one range.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RangePart {
     /// All keys of the range.
-    pub(crate) keys: KeyRange,
+    pub(crate) keys: KeySet,
     /// The positions of the keys it writes there, among all of its written keys.
-    pub(crate) written: Range<usize>,
+    written: SmallVec<[Range<usize>; 1]>,
+    /// Whether it deletes a span with keys of the range.
+    deletes_own: bool,
     /// The positions of the reads that overlap the range, among all of its reads.
     reads: Vec<usize>,
     /// Those of the reads that it checks as a mirror, in place of a range that does not take part.
@@ -27,12 +34,29 @@ pub(crate) struct RangePart {
     /// The parts of the deleted ranges there, and those that it mirrors.
     pub(crate) deleted: Vec<DeletedRange>,
     /// The written keys of other ranges that it mirrors.
-    pub(crate) mirrored: Vec<Key>,
+    mirrored: Vec<Key>,
+    /// R26: the other reads of the transaction's additions that it checks.
+    pub(crate) addition_reads: Vec<Bytes>,
 }
 
 impl RangePart {
     fn is_written(&self) -> bool {
-        !self.written.is_empty() || self.deleted.iter().any(|part| part.start >= self.keys.start.0)
+        !self.written.is_empty() || self.deletes_own
+    }
+
+    fn writes(&self) -> usize {
+        self.written.iter().map(Range::len).sum()
+    }
+
+    /// The written keys that it holds or mirrors, sorted. `all`: those from which the plan was made.
+    pub(crate) fn written(&self, all: &[Key]) -> Vec<Bytes> {
+        let own = self.written.iter().flat_map(|run| &all[run.clone()]);
+        let mut keys = Vec::with_capacity(self.mirrored.len() + self.writes());
+        keys.extend(self.mirrored.iter().chain(own).map(|key| key.0.clone()));
+        if !self.mirrored.is_empty() {
+            keys.sort();
+        }
+        keys
     }
 
     fn stands_in(&self) -> bool {
@@ -41,10 +65,7 @@ impl RangePart {
 
     /// The reads to be checked there. `all`: those from which the plan was made.
     pub(crate) fn reads(&self, all: &[KeyRange]) -> Vec<ReadRange> {
-        let own = self
-            .reads
-            .iter()
-            .filter_map(|at| self.keys.intersection(&all[*at]));
+        let own = self.reads.iter().filter_map(|at| self.keys.clip(&all[*at]));
         let mirrored = self.mirrored_reads.iter().map(|at| all[*at].clone());
         let mut reads = Vec::with_capacity(self.reads.len() + self.mirrored_reads.len());
         reads.extend(own.chain(mirrored).map(ReadRange::from));
@@ -65,6 +86,8 @@ impl RangePart {
 pub(crate) struct Plan {
     /// The version of the range map used for grouping.
     pub(crate) map_version: u64,
+    /// R26: every range gets its part of the transaction's additions.
+    pub(crate) has_additions: bool,
     /// In the order of the streams. Most transactions have one.
     parts: Vec<(StreamId, RangePart)>,
 }
@@ -79,9 +102,10 @@ impl Plan {
         reads: &[KeyRange],
         uses_mirrors: bool,
     ) -> KvResult<Self> {
-        debug_assert!(written.is_sorted(), "the keys of a range must be neighbours");
+        debug_assert!(written.is_sorted(), "the keys of a span must be neighbours");
         let mut plan = Self {
             map_version: map.version,
+            has_additions: false,
             parts: Vec::with_capacity(1),
         };
         let mut rest = written;
@@ -90,19 +114,30 @@ impl Plan {
             let entry =
                 entry.ok_or_else(|| KvError::unavailable(format!("no range holds key {}", ShortKey(key))))?;
             let first = written.len() - rest.len();
-            rest = &later[later.partition_point(|key| entry.keys.contains(key.as_ref()))..];
-            plan.part_mut(entry).written = first..written.len() - rest.len();
+            let run = match entry.set.as_contiguous() {
+                Some(keys) => later.partition_point(|key| keys.contains(key.as_ref())),
+                None => later
+                    .iter()
+                    .take_while(|key| entry.set.contains(key.as_ref()))
+                    .count(),
+            };
+            rest = &later[run..];
+            plan.part_mut(entry).written.push(first..first + 1 + run);
         }
-        for range in deleted {
-            for entry in map.overlapping(range) {
-                if let Some(part) = entry.keys.intersection(range) {
-                    plan.part_mut(entry).deleted.push(part.into());
-                }
+        let has_mirrors = !map.reshaping.mirroring.is_empty() && !is_broken(Rule::MirroredWrites);
+        for entry in map.entries.iter().take_while(|_| !deleted.is_empty()) {
+            let (own, mirror) = (&entry.set, map.mirror(entry).filter(|_| has_mirrors));
+            let parts = KnownKeys { own, mirror }.parts_of(deleted);
+            if !parts.is_empty() {
+                let part = plan.part_mut(entry);
+                part.deleted = parts.into_iter().map(DeletedRange::from).collect();
+                part.deletes_own = deleted.iter().any(|span| own.overlaps(span));
             }
         }
-        let has_mirrors = !map.reshaping.mirroring.is_empty();
-        if has_mirrors && !is_broken(Rule::MirroredWrites) {
-            plan.add_mirrored_writes(map, written, deleted);
+        for key in written.iter().take_while(|_| has_mirrors) {
+            for entry in map.mirrors_of(key) {
+                plan.part_mut(entry).mirrored.push(key.clone());
+            }
         }
         // Control keys come last, when it is known which ranges take part.
         let may_move = |read: &KeyRange| uses_mirrors && map.mirrors_of(&read.start).next().is_some();
@@ -121,23 +156,32 @@ impl Plan {
         Ok(plan)
     }
 
-    fn add_read(&mut self, map: &RangeMap, range: &KeyRange, at: usize) {
-        for entry in map.overlapping(range) {
-            self.part_mut(entry).reads.push(at);
+    /// R26: lets the ranges repeat additions, and groups the other reads that these depend on.
+    pub(crate) fn add_additions(&mut self, map: &RangeMap, reads: &[Bytes], uses_mirrors: bool) {
+        self.has_additions = true;
+        let reads = reads.iter().cloned().map(Key);
+        let may_move = |key: &Key| uses_mirrors && map.mirrors_of(key).next().is_some();
+        for key in reads.clone().filter(|key| !may_move(key)) {
+            self.add_addition_read(map, key);
+        }
+        for key in reads.filter(may_move) {
+            match self.stand_in(map, &KeyRange::point(key.clone())) {
+                Some(part) => part.addition_reads.push(key.0),
+                None => self.add_addition_read(map, key),
+            }
         }
     }
 
-    fn add_mirrored_writes(&mut self, map: &RangeMap, written: &[Key], deleted: &[KeyRange]) {
-        for key in written {
-            for entry in map.mirrors_of(key) {
-                self.part_mut(entry).mirrored.push(key.clone());
-            }
+    fn add_addition_read(&mut self, map: &RangeMap, key: Key) {
+        match map.lookup(&key) {
+            Some(entry) => self.part_mut(entry).addition_reads.push(key.0),
+            None => self.has_additions = false,
         }
-        for entry in map.entries.iter().take_while(|_| !deleted.is_empty()) {
-            let parts = map.mirror(entry).map(|mirror| mirror.parts_of(deleted));
-            for part in parts.into_iter().flatten() {
-                self.part_mut(entry).deleted.push(part.into());
-            }
+    }
+
+    fn add_read(&mut self, map: &RangeMap, range: &KeyRange, at: usize) {
+        for entry in map.overlapping(range) {
+            self.part_mut(entry).reads.push(at);
         }
     }
 
@@ -161,6 +205,25 @@ impl Plan {
         Some(&mut self.parts[index].1)
     }
 
+    /// Lets this mirror alone check the read at a position. Returns whether it has not done so yet.
+    pub(crate) fn move_read(&mut self, at: usize, mirror: &RangeMapEntry) -> bool {
+        if self.part_mut(mirror).mirrored_reads.contains(&at) {
+            return false;
+        }
+        self.parts.retain_mut(|(_, part)| {
+            part.reads.retain(|read| *read != at);
+            part.mirrored_reads.retain(|read| *read != at);
+            let keys = part.keys.clone();
+            *part
+                != RangePart {
+                    keys,
+                    ..RangePart::default()
+                }
+        });
+        self.part_mut(mirror).mirrored_reads.push(at);
+        true
+    }
+
     /// Whether a mirror checks this key.
     pub(crate) fn checks_at_mirror(&self, key: &Key) -> bool {
         let mut parts = self.parts.iter();
@@ -171,7 +234,7 @@ impl Plan {
     fn part_mut(&mut self, range: &RangeMapEntry) -> &mut RangePart {
         let index = self.find(range.stream).unwrap_or_else(|index| {
             let part = RangePart {
-                keys: range.keys.clone(),
+                keys: range.set.clone(),
                 ..RangePart::default()
             };
             self.parts.insert(index, (range.stream, part));
@@ -211,28 +274,59 @@ impl Plan {
         others.map(|(stream, part)| (*stream, part))
     }
 
-    /// Chooses the farthest range that the transaction writes, so that the other votes arrive there
-    /// together with the request. Among about equally far ranges, chooses the one with the most
-    /// writes.
-    pub(crate) fn choose_home(&self, round_trip: impl Fn(StreamId) -> Duration) -> KvResult<StreamId> {
-        let written = self.parts.iter().filter(|(_, part)| part.is_written());
-        let mut streams = written.clone().map(|(stream, _)| *stream);
+    /// Chooses the farthest range, so that the other votes arrive there together with the request.
+    /// Among about equally far ones, it prefers a busy counter, and then the most writes.
+    pub(crate) fn choose_home(
+        &self,
+        hints: &HomeHints,
+        round_trip: impl Fn(StreamId) -> Duration,
+    ) -> KvResult<StreamId> {
+        let parts = self.parts.iter();
+        let parts = parts.filter(|(_, part)| hints.may_be_unwritten || part.is_written());
+        let mut streams = parts.clone().map(|(stream, _)| *stream);
         if let (Some(only), None) = (streams.next(), streams.next()) {
             return Ok(only);
         }
-        let candidates: Vec<_> = written
-            .map(|(stream, part)| (*stream, round_trip(*stream), part.written.len()))
+        if let Some(stream) = hints.busy.filter(|_| hints.is_saturated) {
+            return Ok(stream);
+        }
+        let candidates: SmallVec<[_; 4]> = parts
+            .map(|(stream, part)| (*stream, round_trip(*stream), part))
             .collect();
         let farthest = candidates.iter().map(|(_, delay, _)| *delay).max();
         let farthest = farthest.unwrap_or_default();
         let is_far = |delay: Duration| delay + delay / 4 + Duration::from_millis(1) >= farthest;
         let far = candidates.iter().filter(|(_, delay, _)| is_far(*delay));
-        let chosen = far.max_by_key(|(stream, _, writes)| (*writes, std::cmp::Reverse(*stream)));
-        match chosen {
-            Some((stream, ..)) => Ok(*stream),
-            None => Err(KvError::internal("a commit without writes has no home")),
+        let chosen = far.max_by_key(|(stream, _, part)| {
+            let lot = hints.txn.map(|txn| stable_hash((txn, stream)));
+            (
+                hints.busy == Some(*stream),
+                part.is_written(),
+                part.writes(),
+                lot,
+                Reverse(*stream),
+            )
+        });
+        let (stream, _, part) =
+            chosen.ok_or_else(|| KvError::internal("a commit without writes has no home"))?;
+        if !part.is_written() {
+            tracing::trace!(target: PATHS, path = "checked-home");
         }
+        Ok(*stream)
     }
+}
+
+/// What the choice of a home depends on, besides distances and writes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HomeHints {
+    /// R22: the transaction has no copies, so any range that takes part can be its home.
+    pub(crate) may_be_unwritten: bool,
+    /// The range of its busiest counter.
+    pub(crate) busy: Option<StreamId>,
+    /// That counter matters more than distances.
+    pub(crate) is_saturated: bool,
+    /// Breaks ties, so that the records spread over the streams. Otherwise the lowest stream wins.
+    pub(crate) txn: Option<TxnId>,
 }
 
 #[cfg(test)]
@@ -260,12 +354,12 @@ mod tests {
         let plan = Plan::new(&map(), &keys(&["a", "fz", "g", "o"]), &[], &reads, true).unwrap();
         let part = |stream| plan.part(StreamId(stream)).unwrap();
         let read = |start, end| ReadRange::from(range(start, end));
-        assert_eq!(part(1).written, 0..2);
+        assert_eq!(part(1).written[0], 0..2);
         assert_eq!(
             part(1).reads(&reads),
             [read("b", Some("c")), read("f", Some("g"))]
         );
-        assert_eq!(part(2).written, 2..4);
+        assert_eq!(part(2).written[0], 2..4);
         assert_eq!(part(2).reads(&reads), [read("g", Some("p"))]);
         assert!(part(3).written.is_empty());
         assert_eq!(part(3).reads(&reads), [read("x", None)]);
@@ -283,29 +377,74 @@ mod tests {
             (part(1), part(2), part(3)),
             (deleted("f", "g"), deleted("g", "p"), deleted("p", "q"))
         );
-        assert!(plan.choose_home(|_| Duration::ZERO).is_ok(), "it is written");
+        assert!(
+            plan.choose_home(&HomeHints::default(), |_| Duration::ZERO)
+                .is_ok(),
+            "it is written"
+        );
+    }
+
+    /// The home of a transaction that writes one key in range 1 and two in range 2, and checks 3.
+    fn home(hints: HomeHints, delays: [u64; 3]) -> u64 {
+        let reads = [range("x", None)];
+        let plan = Plan::new(&map(), &keys(&["a", "g", "h"]), &[], &reads, true).unwrap();
+        let delay = |stream: StreamId| Duration::from_millis(delays[usize::try_from(stream.0).unwrap() - 1]);
+        plan.choose_home(&hints, delay).unwrap().0
     }
 
     #[test]
-    fn the_home_is_the_farthest_written_range() {
-        let reads = [range("x", None)];
-        let plan = Plan::new(&map(), &keys(&["a", "g", "h"]), &[], &reads, true).unwrap();
-        let home = |delays: [u64; 3]| {
-            let delay = |stream: StreamId| {
-                let index = usize::try_from(stream.0).unwrap() - 1;
-                Duration::from_millis(delays[index])
-            };
-            plan.choose_home(delay).unwrap().0
-        };
-        // A range that is only read cannot be the home, however far it is.
-        assert_eq!(home([60, 1, 90]), 1);
-        assert_eq!(home([1, 60, 90]), 2);
+    fn the_home_is_the_farthest_range_that_is_allowed() {
+        let written = HomeHints::default();
+        assert_eq!(home(written, [60, 1, 90]), 1);
+        assert_eq!(home(written, [1, 60, 90]), 2);
         // About equally far: the one with the most writes.
-        assert_eq!(home([60, 55, 0]), 2);
-        assert_eq!(home([0, 0, 0]), 2);
-        let even = Plan::new(&map(), &keys(&["a", "z"]), &[], &[], true).unwrap();
-        assert_eq!(even.choose_home(|_| Duration::ZERO).unwrap(), StreamId(1));
-        assert!(Plan::default().choose_home(|_| Duration::ZERO).is_err());
+        assert_eq!(home(written, [60, 55, 0]), 2);
+        assert_eq!(home(written, [0, 0, 0]), 2);
+        let any = HomeHints {
+            may_be_unwritten: true,
+            ..written
+        };
+        assert_eq!(home(any, [1, 1, 60]), 3);
+        assert_eq!(home(any, [55, 1, 60]), 1);
+        assert!(Plan::default().choose_home(&any, |_| Duration::ZERO).is_err());
+    }
+
+    #[test]
+    fn a_busy_counter_beats_writes_and_a_saturated_one_distances() {
+        let busy = HomeHints {
+            busy: Some(StreamId(1)),
+            ..HomeHints::default()
+        };
+        assert_eq!(home(busy, [0, 0, 0]), 1);
+        assert_eq!(home(busy, [0, 60, 0]), 2);
+        assert_eq!(
+            home(
+                HomeHints {
+                    is_saturated: true,
+                    ..busy
+                },
+                [0, 60, 0]
+            ),
+            1
+        );
+    }
+
+    #[test]
+    fn ties_are_broken_evenly() {
+        let plan = Plan::new(&map(), &keys(&["a", "g", "z"]), &[], &[], true).unwrap();
+        let home = |txn| {
+            let hints = HomeHints {
+                txn,
+                ..HomeHints::default()
+            };
+            plan.choose_home(&hints, |_| Duration::ZERO).unwrap().0
+        };
+        assert_eq!(home(None), 1);
+        let homes = Vec::from_iter((0..900).map(|id| home(Some(TxnId(uuid::Uuid::from_u128(id))))));
+        for stream in 1..=3 {
+            let count = homes.iter().filter(|home| **home == stream).count();
+            assert!((240..360).contains(&count), "{count} in stream {stream}");
+        }
     }
 
     fn in_table(rest: &[u8]) -> Key {
@@ -342,6 +481,16 @@ mod tests {
             assert_eq!(streams(&plan), [1, 2]);
             assert!(!plan.checks_at_mirror(&version));
         }
+    }
+
+    #[test]
+    fn the_other_reads_of_additions_go_to_their_ranges_or_to_mirrors() {
+        let (fence, row) = (in_table(b"\0\0").0, in_table(b"\0\0\0\x01q").0);
+        let mut plan = Plan::new(&split_table(), &[in_table(b"\0\0\0\x01h")], &[], &[], true).unwrap();
+        plan.add_additions(&split_table(), &[fence.clone(), row.clone()], true);
+        assert_eq!(streams(&plan), [2, 3]);
+        let reads = |stream| plan.part(StreamId(stream)).unwrap().addition_reads.clone();
+        assert_eq!([2, 3].map(reads), [[fence], [row]]);
     }
 
     #[test]

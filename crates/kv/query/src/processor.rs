@@ -23,6 +23,7 @@ use crate::budget::Budget;
 use crate::client::Client;
 use crate::config::Config;
 use crate::copies::RetiredStreams;
+use crate::counters::Counters;
 use crate::disks::Disks;
 use crate::figures::Figures;
 use crate::leases::Wakers;
@@ -52,6 +53,7 @@ pub(crate) struct Processor {
     pub(crate) committed: CommittedWatch,
     pub(crate) registry: Arc<Registry>,
     pub(crate) retired: RetiredStreams,
+    pub(crate) counters: Counters,
     pub(crate) budget: Arc<Budget>,
     pub(crate) retry: Retry,
     pub(crate) figures: Figures,
@@ -114,6 +116,7 @@ impl Processor {
             committed,
             registry: Registry::new(config.max_open_transactions, config.finished_transactions),
             retired: RetiredStreams::default(),
+            counters: Counters::default(),
             budget: Budget::new(config.max_buffered_bytes),
             operations: Arc::new(Semaphore::new(config.max_operations)),
             lock_waits: Arc::new(Semaphore::new(config.max_operations)),

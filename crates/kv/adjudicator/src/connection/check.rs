@@ -16,7 +16,8 @@ use meridian_rpc::internal::{
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{
-    Attempt, ClusterVersion, Key, KeyRange, KnownKeys, NodeName, RangeMap, StreamId, Timestamp, limits,
+    Attempt, ClusterVersion, Key, KeyRange, KeySet, KnownKeys, NodeName, RangeMap, StreamId, Timestamp,
+    limits,
 };
 use tokio::time::Instant;
 
@@ -46,7 +47,10 @@ fn deadline(timeout_ms: u64) -> Option<Instant> {
 }
 
 /// Checks a request to the home of a transaction, which may touch other ranges as well.
-pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(StreamId, CommitWork), Refused> {
+pub(super) fn check_decide(
+    ctx: &Context,
+    mut request: DecideRequest,
+) -> Result<(StreamId, CommitWork), Refused> {
     let attempt = attempt(request.attempt.as_ref())?;
     let set = write_set::decode(request.write_set.clone())
         .map_err(|error| invalid(format!("the write set cannot be read: {error}")))?;
@@ -65,15 +69,11 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
         return Err(wrong_epoch(None));
     };
     let range = known.own;
-    let participants = participants(&map, attempt.home, request.participants)?;
+    let participants = participants(&map, attempt.home, std::mem::take(&mut request.participants))?;
     check_sizes(&set.writes, map.cluster_version)?;
+    let addition_bytes = extras::size_of_all(&request.addition_reads);
+    let adding = extras::home_additions(&known, &set, &mut request)?;
     let (earlier, earlier_bytes) = extras::earlier(&known, request.earlier)?;
-    let addition_bytes: usize = request
-        .addition_reads
-        .iter()
-        .map(|key| key.len() + KEY_OVERHEAD_BYTES)
-        .sum();
-    let adding = extras::additions(&known, &set, request.additions, request.addition_reads)?;
     let WriteSet { writes, deleted } = set;
     let (reads, read_bytes) = check_reads(&known, request.reads)?;
     let mut written: Vec<Key> = writes.into_iter().map(|write| Key(write.key)).collect();
@@ -81,19 +81,16 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
         .extract_if(.., |key| !range.contains(key.as_ref()))
         .collect();
     let all_deleted = deleted_ranges(deleted, map.cluster_version)?;
-    let here = all_deleted
+    let mut deleted: Vec<KeyRange> = all_deleted
         .iter()
-        .filter_map(|deleted| range.intersection(deleted));
-    let mut deleted: Vec<KeyRange> = here.collect();
-    if written.is_empty() && deleted.is_empty() {
-        return Err(invalid("the home must be one of the ranges that are written"));
-    }
+        .filter_map(|deleted| range.clip(deleted))
+        .collect();
     check_covered(&map, attempt.home, &participants, &elsewhere, &all_deleted)?;
-    // R36. Mirrored keys lie before the range, so its keys stay sorted.
+    // R36
     if let Some(mirror) = known.mirror.filter(|_| !is_broken(Rule::MirroredWrites)) {
-        let mirrored = elsewhere.extract_if(.., |key| mirror.contains(key.as_ref()));
-        written.splice(..0, mirrored);
-        deleted.extend(mirror.parts_of(&all_deleted));
+        written.extend(elsewhere.extract_if(.., |key| mirror.contains(key.as_ref())));
+        written.sort();
+        deleted = known.parts_of(&all_deleted);
     }
     let checked = CommitWork {
         attempt,
@@ -106,6 +103,7 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
         has_waited: request.has_waited,
         ignores_locks: request.ignores_locks,
         earlier,
+        adding,
         bytes: request.write_set.len() + read_bytes + earlier_bytes + addition_bytes,
         role: RangeRole::Home(HomeData {
             payload: request.write_set,
@@ -114,7 +112,6 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
             participants,
             waits_for_turn: request.waits_for_turn,
             first_start: (request.first_start != 0).then_some(Timestamp(request.first_start)),
-            adding,
         }),
         deadline: deadline(request.timeout_ms),
     };
@@ -133,10 +130,10 @@ fn check_covered(
     if elsewhere.is_empty() && all_deleted.is_empty() {
         return Ok(());
     }
-    let named: Vec<&KeyRange> = participants
+    let named: Vec<&KeySet> = participants
         .keys()
         .chain([&home])
-        .filter_map(|stream| map.keys(*stream))
+        .filter_map(|stream| map.key_set(*stream))
         .collect();
     let is_named = |key: &Key| named.iter().any(|keys| keys.contains(key.as_ref()));
     if !elsewhere.iter().all(is_named) {
@@ -144,7 +141,13 @@ fn check_covered(
             "a written key is neither in the home's range nor in that of a participant",
         ));
     }
-    let is_covered = |deleted: &KeyRange| deleted.first_outside(named.clone()).is_none();
+    let is_covered = |deleted: &KeyRange| {
+        let rest = KeySet::from(deleted.clone());
+        !named
+            .iter()
+            .fold(rest, |rest, keys| rest.difference(keys))
+            .overlaps(deleted)
+    };
     match all_deleted.iter().all(is_covered) {
         true => Ok(()),
         false => Err(invalid(
@@ -167,7 +170,7 @@ pub(super) fn check_prepare(
     if stream == attempt.home {
         return Err(invalid("the home of an attempt has no vote of its own to send"));
     }
-    if request.keys.is_empty() && request.reads.is_empty() && deleted.is_empty() {
+    if request.keys.is_empty() && request.reads.is_empty() && deleted.is_empty() && request.adding.is_none() {
         return Err(invalid("the attempt does not touch the range"));
     }
     check_count(request.keys.len())?;
@@ -192,7 +195,7 @@ pub(super) fn check_prepare(
             .mirror
             .is_some_and(|mirror| mirror.parts_of(deleted) == deleted)
     };
-    let is_here = |deleted: &KeyRange| known.own.includes(deleted) || is_mirrored(deleted);
+    let is_here = |deleted: &KeyRange| known.accepts(deleted) || is_mirrored(deleted);
     if !deleted.iter().all(is_here) {
         return Err(invalid(format!(
             "a deleted range is not in the range of stream {stream}"
@@ -206,10 +209,15 @@ pub(super) fn check_prepare(
         .sum::<usize>();
     let (reads, read_bytes) = check_reads(&known, request.reads)?;
     let (earlier, earlier_bytes) = extras::earlier(&known, request.earlier)?;
+    let adding = request.adding.map(|adding| {
+        bytes += extras::size_of_all(&adding.values) + extras::size_of_all(&adding.reads);
+        extras::prepared_additions(&known, &request.keys, adding)
+    });
     let checked = CommitWork {
         attempt,
         start: Timestamp(request.start),
         is_blind: request.blind,
+        adding: adding.transpose()?,
         written: request.keys.into_iter().map(Key).collect(),
         reads,
         deleted,
@@ -325,7 +333,7 @@ fn check_reads(keys: &KnownKeys<'_>, reads: Vec<ReadRange>) -> Result<(Vec<KeyRa
 
 /// The bytes of a span whose writes the owner has to know.
 fn check_span(keys: &KnownKeys<'_>, span: &KeyRange) -> Result<usize, Refused> {
-    if !keys.includes(span) {
+    if !keys.accepts(span) {
         return Err(invalid("a read to check is not in the owner's range"));
     }
     Ok(span.start.0.len() + span.end.as_ref().map_or(0, |end| end.0.len()) + KEY_OVERHEAD_BYTES)

@@ -15,6 +15,7 @@
 //! | [`JournalMove`] | which journal nodes get the log, and which are to vote |
 //! | [`Closing`] | how far the range is closed, and the reads that wait for that |
 //! | [`PendingCommits`], [`OpenVotes`] | commits across ranges: as their home, and as a participant |
+//! | [`ParkedCommits`] | requests with additions that wait for votes or outcomes |
 //!
 //! Nothing here awaits. The task drives the owner: it hands over each event, calls
 //! [`Owner::advance`], and then has everything sent.
@@ -37,6 +38,7 @@ mod release;
 mod replication;
 mod status;
 mod voters;
+mod waits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +51,7 @@ use tokio::time::Instant;
 
 use super::calls::PendingCalls;
 use super::closing::Closing;
-use super::cross::{NamedMaps, OpenVotes, PendingCommits};
+use super::cross::{NamedMaps, OpenVotes, ParkedCommits, PendingCommits};
 use super::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
 use super::log::OwnerLog;
 use super::parked::ParkedRequests;
@@ -81,6 +83,7 @@ pub(super) struct Owner {
     closing: Closing,
     pending: PendingCommits,
     votes: OpenVotes,
+    parked_commits: ParkedCommits,
     named_maps: NamedMaps,
     inherited_bars: Option<InheritedBars>,
     /// Calls to other adjudicators that are under way.

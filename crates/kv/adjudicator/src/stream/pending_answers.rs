@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use meridian_rpc::internal::outcome_answer::Outcome;
-use meridian_rpc::internal::{ChangeResponse, Committed, OutcomeAnswer, RaiseFloorResponse, Refused};
-use meridian_types::{Lsn, Timestamp};
+use meridian_rpc::internal::{ChangeResponse, Committed, OutcomeAnswer, RaiseFloorResponse, Refused, Yes};
+use meridian_types::{Attempt, Lsn, NodeName, Timestamp};
 use tokio::sync::oneshot;
 
-use crate::request::ReplyTo;
+use crate::request::{ReplyTo, not_ready};
 
 /// An answer that is true once a record is committed.
 pub(crate) enum Answer {
@@ -16,6 +16,8 @@ pub(crate) enum Answer {
     Committed(ReplyTo, Committed),
     /// To a commit request of a barred transaction.
     Refused(ReplyTo, Refused),
+    /// To the request of a participant, whose values build on the record (R26).
+    Vote(Box<YesVote>),
     /// To a question about an outcome.
     Outcome(oneshot::Sender<OutcomeAnswer>, OutcomeAnswer),
     /// To a change of the range map: the version.
@@ -25,6 +27,15 @@ pub(crate) enum Answer {
     Raised(oneshot::Sender<RaiseFloorResponse>, RaiseFloorResponse),
     /// No request: the owner itself waits for its `Lease` record.
     Lease(Timestamp),
+}
+
+/// A yes, for the home and for the query processor.
+pub(crate) struct YesVote {
+    pub(crate) attempt: Attempt,
+    pub(crate) start: Timestamp,
+    pub(crate) home_node: NodeName,
+    pub(crate) yes: Yes,
+    pub(crate) reply: ReplyTo,
 }
 
 /// The answers of one owner, by the lsn that they wait for.
@@ -59,6 +70,7 @@ impl PendingAnswers {
         for (at, answer) in std::mem::take(&mut self.by_lsn) {
             match answer {
                 Answer::Committed(reply, _) | Answer::Refused(reply, _) => reply.unknown(),
+                Answer::Vote(vote) => vote.reply.refused(not_ready("the journal does not answer")),
                 // The caller sees that there is no answer.
                 Answer::Changed(..) => {}
                 Answer::Outcome(reply, answer) => {

@@ -420,7 +420,7 @@ fn checking(since: u64, key: &'static str) -> DecideRequest {
     }
 }
 
-fn add_one(key: &'static str) -> DecideRequest {
+pub fn add_one(key: &'static str) -> DecideRequest {
     DecideRequest {
         additions: vec![v1::Addition {
             key: key.into(),

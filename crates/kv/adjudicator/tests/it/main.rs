@@ -6,6 +6,7 @@ mod clocks;
 mod closures;
 mod cluster;
 mod conflicts;
+mod cross_additions;
 mod cross_chaos;
 mod cross_range;
 mod disks;

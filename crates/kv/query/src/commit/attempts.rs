@@ -115,8 +115,9 @@ impl Processor {
             }
             prepared.regroup(&map)?;
             if state.current.is_none() && map.is_retired(prepared.home) && may_change_home(&map) {
+                let hints = self.home_hints(&map, &prepared.guard.txn, &prepared.plan, &prepared.options);
                 prepared.home =
-                    self.choose_home(&map, &prepared.plan, &prepared.written, &prepared.deleted)?;
+                    self.choose_home(&map, &prepared.plan, &hints, &prepared.written, &prepared.deleted)?;
                 prepared.guard.txn.set_home(prepared.home);
                 continue;
             }
@@ -173,7 +174,7 @@ impl Processor {
                 self.figures.count_retry(why);
             }
             if let Verdict::Refused(error) | Verdict::Locked(error, _) = &verdict
-                && prepared.leaves_mirrors(error, &map)?
+                && prepared.moves_check(error, self.places(&map))?
             {
                 state.mark_aborted();
                 state.last_error = Some(error.clone());

@@ -9,16 +9,19 @@ use meridian_rpc::disk::SpaceHint;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::internal::EarlierCheck;
 use meridian_rpc::v1::{Addition, CommitRequest, Locker};
-use meridian_types::{KeyRange, KnownKeys, Timestamp, limits};
+use meridian_types::{ClusterVersion, KeyRange, KnownKeys, RangeMap, Timestamp, limits};
 use prost::Message;
 use tokio::sync::Semaphore;
 
 use crate::client::Client;
 use crate::earlier::EarlierChecks;
+use crate::plan::{Plan, RangePart};
 use crate::txn::Txn;
 
 /// Most bytes of a commit. The rest of a message is for other requests of its batch.
 const MAX_COMMIT_BYTES: usize = limits::MAX_MESSAGE_BYTES - (3 << 19);
+/// The most that a commit with additions across ranges may write. Its values may travel in votes.
+const MAX_ADDING_BYTES: usize = 256 << 10;
 /// The most that a key or range takes in a message besides its bytes.
 const FIELD_OVERHEAD: usize = 10;
 
@@ -43,6 +46,7 @@ struct Extras {
     earlier: Option<Box<EarlierChecks>>,
     additions: Vec<Addition>,
     addition_reads: Vec<Bytes>,
+    may_add_across: bool,
 }
 
 impl CommitOptions {
@@ -57,6 +61,7 @@ impl CommitOptions {
             earlier: None,
             additions: request.additions,
             addition_reads: request.addition_reads,
+            may_add_across: false,
         };
         Self {
             waits_for_turn,
@@ -152,6 +157,9 @@ impl CommitOptions {
         if needed + hints.map(|bytes| bytes + FIELD_OVERHEAD).sum::<usize>() > MAX_COMMIT_BYTES {
             extras.additions.clear();
         }
+        extras.may_add_across = !extras.additions.is_empty()
+            && write_set.len() <= MAX_ADDING_BYTES
+            && extras.addition_reads.len() <= limits::MAX_TXN_READS;
         check_limit(
             "bytes written and checked by the transaction",
             needed,
@@ -173,9 +181,32 @@ impl CommitOptions {
         earlier.map_or_else(Vec::new, |earlier| earlier.within(keys, start))
     }
 
-    /// The additions and their reads, for a commit that touches only the range `home`. None if that
-    /// range could not check all of these reads.
-    pub(super) fn additions(&self, home: &KnownKeys<'_>) -> (Vec<Addition>, Vec<Bytes>) {
+    /// Lets the ranges of the plan repeat the additions, unless votes would become large.
+    pub(super) fn plan_additions(&self, plan: &mut Plan, map: &RangeMap, uses_mirrors: bool) {
+        if let Some(extras) = &self.extras
+            && extras.may_add_across
+            && map.cluster_version >= ClusterVersion::HARMLESS_SPLITS
+        {
+            plan.add_additions(map, &extras.addition_reads, uses_mirrors);
+        }
+    }
+
+    /// All additions.
+    pub(super) fn additions(&self) -> &[Addition] {
+        self.extras.as_ref().map_or(&[], |extras| &extras.additions)
+    }
+
+    /// The additions to the keys of this part's range.
+    pub(super) fn additions_in(&self, part: &RangePart) -> Vec<Addition> {
+        let all = self.additions().iter();
+        all.filter(|addition| part.keys.contains(&addition.key))
+            .cloned()
+            .collect()
+    }
+
+    /// The additions and their reads, for a commit that touches only the range `home`, if its plan
+    /// has none. None if that range could not check all of these reads.
+    pub(super) fn additions_alone(&self, home: &KnownKeys<'_>) -> (Vec<Addition>, Vec<Bytes>) {
         let is_usable = |extras: &&Extras| {
             !extras.additions.is_empty() && extras.addition_reads.iter().all(|key| home.contains(key))
         };

@@ -16,8 +16,10 @@ use futures::{StreamExt, TryStreamExt};
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::internal::{DeletingAttempt, PrepareRequest, Refused, decision};
+use meridian_rpc::internal::{DeletingAttempt, PrepareRequest, PreparedAdditions, Refused, decision};
 use meridian_rpc::owner::Owner;
+use meridian_rpc::v1::Addition;
+use meridian_rpc::write_set;
 use meridian_types::{Attempt, Epoch, NodeName, StreamId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -61,8 +63,8 @@ impl Processor {
     ) -> VoteRefusal {
         let votes = voters.into_iter().filter_map(|(stream, owner)| {
             let part = prepared.plan.part(stream)?;
-            let request = prepare_request(prepared, attempt, stream, part, home_node);
-            Some(self.prepare(request, owner, deadlines, prepared))
+            let request = move || prepare_request(prepared, attempt, stream, part, home_node);
+            Some(self.prepare(stream, request, owner, deadlines, prepared))
         });
         let mut votes: FuturesUnordered<_> = votes.collect();
         while let Some(vote) = votes.next().await {
@@ -76,18 +78,18 @@ impl Processor {
     /// Asks one range to vote, and follows it to a new owner.
     async fn prepare(
         &self,
-        request: PrepareRequest,
+        stream: StreamId,
+        request: impl Fn() -> PrepareRequest,
         first: Owner,
         deadlines: Deadlines,
         prepared: &Prepared,
     ) -> Result<(), VoteRefusal> {
-        let stream = StreamId(request.stream);
         let mut backoff = self.retry.backoff();
         let mut owner = first;
         loop {
             let request = PrepareRequest {
                 timeout_ms: remaining_ms(deadlines.last_attempt),
-                ..request.clone()
+                ..request()
             };
             let mut call = VoteCall {
                 span: &prepared.span,
@@ -174,10 +176,7 @@ fn prepare_request(
         start: prepared.start.0,
         blind: prepared.is_blind,
         stream: stream.0,
-        keys: (part.mirrored.iter())
-            .chain(&prepared.written[part.written.clone()])
-            .map(|key| key.0.clone())
-            .collect(),
+        keys: part.written(&prepared.written),
         reads: part.reads(&prepared.reads),
         home_node: home_node.0.clone(),
         timeout_ms: 0,
@@ -186,5 +185,25 @@ fn prepare_request(
         has_waited: prepared.has_waited,
         ignores_locks: prepared.options.ignores_locks(),
         earlier: prepared.options.earlier(&part.checked_keys(), prepared.start),
+        adding: prepared.plan.has_additions.then(|| additions(prepared, part)),
+    }
+}
+
+/// R26: the additions in one range, with the values that the transaction has computed.
+fn additions(prepared: &Prepared, part: &RangePart) -> PreparedAdditions {
+    let additions = prepared.options.additions_in(part);
+    let set = (!additions.is_empty()).then(|| write_set::decode(prepared.write_set.clone()));
+    let writes = set.and_then(Result::ok).unwrap_or_default().writes;
+    let value = |addition: &Addition| {
+        let at = writes
+            .binary_search_by(|write| write.key.cmp(&addition.key))
+            .ok()?;
+        writes[at].value.clone()
+    };
+    PreparedAdditions {
+        // The participant refuses an addition without a value.
+        values: additions.iter().map_while(value).collect(),
+        additions,
+        reads: part.addition_reads.clone(),
     }
 }

@@ -304,10 +304,12 @@ fn decide_request(
         node: owner.node.0.clone(),
     });
     let options = &prepared.options;
-    let only_part = part.filter(|_| voters.is_empty());
-    let (additions, addition_reads) = only_part
-        .map(|part| options.additions(&part.checked_keys()))
-        .unwrap_or_default();
+    let has_additions = prepared.plan.has_additions;
+    let (additions, addition_reads) = match part {
+        Some(part) if has_additions => (options.additions_in(part), part.addition_reads.clone()),
+        Some(part) if voters.is_empty() => options.additions_alone(&part.checked_keys()),
+        _ => Default::default(),
+    };
     // The home refuses the commit if it may have forgotten a bar since then (R22a, R25).
     let first_run = prepared.guard.txn.options.first_run.unwrap_or(Timestamp::MAX);
     let first_start = prepared.first_start.min(first_run);
@@ -332,5 +334,6 @@ fn decide_request(
         first_start: if is_refreshed { first_start.0 } else { 0 },
         additions,
         addition_reads,
+        has_additions,
     }
 }

@@ -55,7 +55,7 @@ async fn an_addition_has_a_hint_unless_the_transaction_depends_on_its_key() {
 }
 
 #[tokio::test]
-async fn an_undone_addition_and_one_across_ranges_have_no_hint() {
+async fn an_undone_addition_and_one_across_ranges_of_an_old_cluster_have_no_hint() {
     let cluster = Cluster::with_ranges(&["m"]).await;
     let mut txn = cluster.begin().await;
     txn.add("a", 1).await.unwrap();

@@ -2,9 +2,11 @@
 //! snapshots, and its additions.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 
+use bytes::Bytes;
 use meridian_protocol::adjudication::{Additions, EarlierCheck};
-use meridian_rpc::internal::{self, Refused, WriteSet};
+use meridian_rpc::internal::{self, DecideRequest, PreparedAdditions, Refused, WriteSet};
 use meridian_rpc::v1;
 use meridian_types::{Addition, Key, KeyRange, KnownKeys, LockerId, Timestamp, limits};
 
@@ -56,22 +58,53 @@ pub(super) fn earlier(
     Ok((checks, bytes))
 }
 
-/// The additions of a request with the values that it writes for them, if it has any.
-pub(super) fn additions(
+/// The additions of a request to a home, if its transaction has any.
+pub(super) fn home_additions(
     range: &KnownKeys<'_>,
     set: &WriteSet,
-    named: Vec<v1::Addition>,
-    reads: Vec<bytes::Bytes>,
+    request: &mut DecideRequest,
 ) -> Result<Option<Box<AddingWrites>>, Refused> {
-    if named.is_empty() {
+    if request.additions.is_empty() && !request.has_additions {
         return Ok(None);
     }
-    let values = set.writes.iter().map(|write| (&write.key, write.value.as_ref()));
-    let mut values: BTreeMap<_, _> = values.collect();
+    let values = set
+        .writes
+        .iter()
+        .filter_map(|write| Some((&write.key, write.value.as_ref()?)));
+    let (named, reads) = (take(&mut request.additions), take(&mut request.addition_reads));
+    Ok(Some(Box::new(AddingWrites {
+        set: set.clone(),
+        may_wait: request.has_additions,
+        ..additions(range, values.collect(), named, reads)?
+    })))
+}
+
+/// The additions of a request to a participant, which writes the keys `written`.
+pub(super) fn prepared_additions(
+    range: &KnownKeys<'_>,
+    written: &[Bytes],
+    adding: PreparedAdditions,
+) -> Result<Box<AddingWrites>, Refused> {
+    let keys = Vec::from_iter(adding.additions.iter().map(|addition| addition.key.clone()));
+    let mut values = BTreeMap::from_iter(keys.iter().zip(&adding.values));
+    let values = written.iter().filter_map(|key| values.remove_entry(key));
+    additions(range, values.collect(), adding.additions, adding.reads).map(Box::new)
+}
+
+/// Pairs additions with the values that the request writes for them.
+fn additions(
+    range: &KnownKeys<'_>,
+    mut values: BTreeMap<&Bytes, &Bytes>,
+    named: Vec<v1::Addition>,
+    reads: Vec<Bytes>,
+) -> Result<AddingWrites, Refused> {
     let mut writes = Vec::with_capacity(named.len());
     for addition in named {
         let addition = Addition::try_from(addition).map_err(|error| invalid(error.to_string()))?;
-        let Some(value) = values.remove(&addition.key.0).flatten() else {
+        if !range.contains(addition.key.as_ref()) {
+            return Err(invalid("the key of an addition is not in the owner's range"));
+        }
+        let Some(value) = values.remove(&addition.key.0) else {
             return Err(invalid(
                 "the key of an addition gets no value, or has two additions",
             ));
@@ -82,9 +115,16 @@ pub(super) fn additions(
     keys.sort_unstable();
     let can_check = reads.len() <= limits::MAX_TXN_READS && reads.iter().all(|key| range.contains(key));
     let reads = can_check.then(|| reads.into_iter().map(Key).collect());
-    Ok(Some(Box::new(AddingWrites {
+    Ok(AddingWrites {
         keys,
         additions: Additions { writes, reads },
-        set: set.clone(),
-    })))
+        set: WriteSet::default(),
+        may_wait: true,
+        waits_until: None,
+    })
+}
+
+/// The memory for the other reads of additions, or for their values.
+pub(super) fn size_of_all(parts: &[Bytes]) -> usize {
+    parts.iter().map(|part| part.len() + KEY_OVERHEAD_BYTES).sum()
 }

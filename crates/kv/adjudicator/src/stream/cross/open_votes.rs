@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use meridian_types::{Attempt, Epoch, StreamId, Timestamp};
+use meridian_types::{Attempt, Epoch, NodeName, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use super::deadlines::Deadlines;
@@ -24,6 +24,8 @@ struct OpenVote {
     is_asking: bool,
     /// The home has decided, and this owner waits for its record to be committed.
     is_checking: bool,
+    /// The owner of the home, if the attempt may wait in other ranges and the vote was not withdrawn.
+    withdraw_at: Option<NodeName>,
 }
 
 /// A question to the home of an attempt, to be sent now.
@@ -77,13 +79,27 @@ impl OpenVotes {
     }
 
     /// This owner votes yes. A repeated yes is the same vote.
-    pub(in crate::stream) fn add(&mut self, attempt: Attempt, start: Timestamp) {
+    pub(in crate::stream) fn add(
+        &mut self,
+        attempt: Attempt,
+        start: Timestamp,
+        withdraw_at: Option<NodeName>,
+    ) {
         let now = Instant::now();
         let ask_at = now + self.outcome_timeout;
         self.by_attempt.entry(attempt).or_insert_with(|| {
             self.questions.add(ask_at, attempt);
-            OpenVote::new(start, now, ask_at)
+            OpenVote {
+                withdraw_at,
+                ..OpenVote::new(start, now, ask_at)
+            }
         });
+    }
+
+    /// The node to which the withdrawal of this vote has to go. `None` if it would change nothing.
+    pub(in crate::stream) fn withdraw(&mut self, attempt: &Attempt) -> Option<NodeName> {
+        let vote = self.by_attempt.get_mut(attempt)?;
+        vote.withdraw_at.take().filter(|_| !vote.is_checking)
     }
 
     /// A vote that the previous owner has handed over. The home may have sent the outcome to that
@@ -208,6 +224,7 @@ impl OpenVote {
             ask_at,
             is_asking: false,
             is_checking: false,
+            withdraw_at: None,
         }
     }
 }

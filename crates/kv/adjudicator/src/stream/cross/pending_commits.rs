@@ -24,6 +24,9 @@ pub(in crate::stream) struct PendingCommit {
     pub(in crate::stream) locker: Option<LockerId>,
     pub(in crate::stream) earlier: Vec<EarlierCheck>,
     pub(in crate::stream) first_start: Option<Timestamp>,
+    /// R26: the keys of all ranges whose additions were repeated, and the other reads in this one.
+    pub(in crate::stream) repeated: Vec<Key>,
+    pub(in crate::stream) addition_reads: Vec<Key>,
     pub(in crate::stream) payload: Bytes,
     /// The other ranges' streams, and the nodes that get the decision.
     pub(in crate::stream) participants: BTreeMap<StreamId, NodeName>,

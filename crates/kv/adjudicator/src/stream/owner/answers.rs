@@ -48,6 +48,7 @@ impl Owner {
                 reply.committed(committed);
             }
             Answer::Refused(reply, refused) => reply.refused(refused),
+            Answer::Vote(vote) => self.send_yes(*vote),
             Answer::Outcome(reply, answer) => {
                 if answer.outcome() == Outcome::Committed {
                     assert!(

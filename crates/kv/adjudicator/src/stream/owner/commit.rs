@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::Owner;
 use super::lock_events::spans;
 use crate::records;
-use crate::request::{AddingWrites, CommitWork, RangeRole, ReplyTo, Work, not_ready, to_wire, wrong_epoch};
+use crate::request::{CommitWork, RangeRole, ReplyTo, Work, not_ready, to_wire, wrong_epoch};
 use crate::stream::lifecycle::Phase;
 use crate::stream::parked::LostConflict;
 use crate::stream::pending_answers::Answer;
@@ -112,6 +112,11 @@ impl Owner {
         } else if self.are_journals_near {
             reply.early = None;
         }
+        self.decide_in_role(work, reply, now);
+    }
+
+    /// Decides or votes on a request that is new, or has waited.
+    pub(super) fn decide_in_role(&mut self, work: CommitWork, reply: ReplyTo, now: Interval) {
         if work.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             reply.refused(not_ready("the deadline passed before it was decided"));
             return;
@@ -119,6 +124,7 @@ impl Owner {
         match &work.role {
             RangeRole::Participant(_) => self.prepare(work, reply, now),
             RangeRole::Home(home) if home.participants.is_empty() => self.decide_alone(work, reply, now),
+            RangeRole::Home(_) if work.adding.is_some() => self.decide_adding(work, reply, now),
             RangeRole::Home(_) => self.begin_pending(work, reply, now),
         }
     }
@@ -131,7 +137,7 @@ impl Owner {
         let locked = self.locked_key(&work.keys());
         let request = work.request(locked.as_ref());
         let lead = self.closing.lead(now).commit;
-        let (decision, repeated) = match &home.adding {
+        let (decision, repeated) = match &work.adding {
             Some(adding) => self
                 .adjudication
                 .decide_with_additions(&request, &adding.additions, now, lead),
@@ -139,6 +145,9 @@ impl Owner {
         };
         if let Decision::Refused(refused) = &decision {
             tracing::trace!(txn = %work.attempt.txn, stream = %self.stream, %refused, "refused");
+            if let Some(blocker) = self.blocker(&work, refused) {
+                return self.park(work, reply, Some(blocker));
+            }
         }
         match decision {
             Decision::Commit { commit, lsn } => {
@@ -175,11 +184,10 @@ impl Owner {
         lsn: Lsn,
     ) {
         self.log_locks_passed(&work.attempt, &work.keys());
-        let RangeRole::Home(home) = work.role else {
+        let RangeRole::Home(home) = &work.role else {
             return;
         };
         let txn = work.attempt.txn;
-        let addition_reads = |adding: &AddingWrites| adding.additions.reads.clone();
         tracing::trace!(
             target: events::TARGET, event = "decided", stream = self.stream.0, epoch = self.log.epoch().0,
             lsn = lsn.0, txn = txn.0.as_u128(), attempt = work.attempt.number, start = work.start.0,
@@ -187,13 +195,13 @@ impl Owner {
             checked = ?work.reads, earlier = ?spans(&work.earlier),
             first_start = home.first_start.unwrap_or_default().0,
             repeated = ?repeated.iter().map(|write| &write.key).collect::<Vec<_>>(),
-            addition_reads = ?home.adding.as_deref().and_then(addition_reads).unwrap_or_default()
+            addition_reads = ?work.addition_reads()
         );
-        let payload = match home.adding {
+        let payload = match work.adding {
             Some(adding) if !repeated.is_empty() => {
                 adding.into_payload(repeated, CommitBasis::new(work.start, work.is_blind))
             }
-            _ => home.payload,
+            _ => home.payload.clone(),
         };
         let record = |at| records::commit(at, txn, commit, payload);
         // R15: a query processor in another region may wait for this record at its journal node.

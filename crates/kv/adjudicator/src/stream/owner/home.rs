@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use meridian_clock::Interval;
 use meridian_protocol::adjudication::{HomeRequest, HomeStep, Refusal, Vote};
 use meridian_protocol::events;
-use meridian_rpc::internal::Refused;
-use meridian_rpc::internal::refused::Reason;
-use meridian_types::{Attempt, Epoch, Key, Lsn, NodeName, Position, StreamId, Timestamp};
+use meridian_rpc::internal::CommitBasis;
+use meridian_types::{Attempt, Epoch, Lsn, NodeName, Position, StreamId, Timestamp, Write};
 use tokio::time::Instant;
 
 use super::Owner;
 use super::lock_events::spans;
-use crate::peer_message::{PeerContent, PeerMessage, PeerVote};
+use crate::peer_message::{PeerContent, PeerMessage, PeerVote, added_from_wire, refusal_from_wire};
 use crate::records;
 use crate::request::{CommitWork, RangeRole, ReplyTo, overloaded};
 use crate::stream::cross::PendingCommit;
@@ -42,16 +41,82 @@ impl Owner {
         if matches!(step, HomeStep::Waiting | HomeStep::Commit { .. }) && !is_repeated {
             self.log_locks_passed(&attempt, &work.keys());
         }
-        let RangeRole::Home(home) = work.role else {
+        let Some(pending) = self.to_pending(work, reply, &[]) else {
             return;
         };
-        let vote_deadline = Instant::now() + self.ctx.config.prepare_timeout() / 2;
-        let deadline = work
-            .deadline
-            .map_or(vote_deadline, |deadline| deadline.min(vote_deadline));
+        if let Some(before) = self.pending.remove(&attempt) {
+            // The request was sent again: the sender does not wait for the first one any more.
+            before.reply.unknown();
+        }
+        self.pending.insert(attempt, pending);
+        self.apply_step(attempt, step);
+    }
+
+    /// Like [`Self::begin_pending`] for an attempt with additions, which protects no key here while
+    /// it waits (R26).
+    pub(super) fn decide_adding(&mut self, work: CommitWork, reply: ReplyTo, now: Interval) {
+        let (RangeRole::Home(home), Some(adding)) = (&work.role, &work.adding) else {
+            return;
+        };
+        let streams: Vec<StreamId> = home.participants.keys().copied().collect();
+        let terms = self.prepare_terms(None, now);
+        let locked = self.locked_key(&work.keys());
+        let request = HomeRequest {
+            prepare: work.request(locked.as_ref()),
+            participants: &streams,
+        };
+        let (step, repeated) = self
+            .adjudication
+            .decide_with_votes(&request, &adding.additions, now, &terms);
+        match &step {
+            HomeStep::Waiting if self.may_park(&work) => return self.park(work, reply, None),
+            HomeStep::Waiting => return self.give_up_adding(work, reply),
+            HomeStep::Refused(held @ Refusal::Conflict { .. }) => {
+                return match self.blocker(&work, held) {
+                    Some(blocker) => self.park(work, reply, Some(blocker)),
+                    None => self.give_up_adding(work, reply),
+                };
+            }
+            HomeStep::Commit { .. } => self.log_locks_passed(&work.attempt, &work.keys()),
+            HomeStep::Known { .. } | HomeStep::GaveUp(_) | HomeStep::Refused(_) => {}
+        }
+        let attempt = work.attempt;
+        if let Some(pending) = self.to_pending(work, reply, &repeated) {
+            self.end_pending(attempt, pending, step);
+        }
+    }
+
+    /// Aborts an attempt with additions that may wait no longer.
+    pub(super) fn give_up_adding(&mut self, work: CommitWork, reply: ReplyTo) {
+        let attempt = work.attempt;
+        let step = self.adjudication.give_up_adding(attempt, work.start);
+        if let Some(pending) = self.to_pending(work, reply, &[]) {
+            self.end_pending(attempt, pending, step);
+        }
+    }
+
+    /// When to abort an attempt that arrives now, if votes are missing.
+    pub(super) fn vote_deadline(&self, work: &CommitWork) -> Instant {
+        let longest = Instant::now() + self.ctx.config.prepare_timeout() / 2;
+        work.deadline.map_or(longest, |deadline| deadline.min(longest))
+    }
+
+    /// What the end of an attempt needs of the request to its home.
+    fn to_pending(&self, work: CommitWork, mut reply: ReplyTo, repeated: &[Write]) -> Option<PendingCommit> {
+        let (deadline, addition_reads) = (self.vote_deadline(&work), work.addition_reads().to_vec());
+        let RangeRole::Home(home) = work.role else {
+            return None;
+        };
+        let payload = match work.adding {
+            Some(adding) if !repeated.is_empty() => {
+                adding.into_payload(repeated, CommitBasis::new(work.start, work.is_blind))
+            }
+            _ => home.payload,
+        };
+        reply.note_repeated(repeated);
         let mut written = work.written;
         written.extend(home.elsewhere);
-        let pending = PendingCommit {
+        Some(PendingCommit {
             start: work.start,
             is_blind: work.is_blind,
             written,
@@ -60,17 +125,13 @@ impl Owner {
             locker: work.locker,
             earlier: work.earlier,
             first_start: home.first_start,
-            payload: home.payload,
+            repeated: repeated.iter().map(|write| write.key.clone()).collect(),
+            addition_reads,
+            payload,
             participants: home.participants,
             deadline,
             reply,
-        };
-        if let Some(before) = self.pending.remove(&attempt) {
-            // The request was sent again: the sender does not wait for the first one any more.
-            before.reply.unknown();
-        }
-        self.pending.insert(attempt, pending);
-        self.apply_step(attempt, step);
+        })
     }
 
     /// A vote of the owner of another range, whose stream is `from`.
@@ -92,8 +153,9 @@ impl Owner {
             PeerVote::Yes(yes) => Vote::Yes {
                 lower: Timestamp(yes.lower),
                 promise: Timestamp(yes.promise),
+                added: yes.added.map(|added| Box::new(added_from_wire(added))),
             },
-            PeerVote::No(refused) => Vote::No(from_wire(refused)),
+            PeerVote::No(refused) => Vote::No(refusal_from_wire(refused)),
         };
         let now = self.ctx.now();
         let step = self.adjudication.on_vote(&attempt, from, vote, now);
@@ -102,6 +164,17 @@ impl Owner {
                 *known = node;
             }
             return self.apply_step(attempt, step);
+        }
+        if let Some(mut parked) = self.parked_commits.remove(&attempt) {
+            if let RangeRole::Home(home) = &mut parked.work.role
+                && let Some(known) = home.participants.get_mut(&from)
+            {
+                if let Some(trace) = &mut parked.reply.trace {
+                    trace.on_vote(from, &node, took_us);
+                }
+                *known = node;
+            }
+            return self.resume(parked);
         }
         // A late vote: the other participants have the decision, only this one needs it.
         let voter = BTreeMap::from([(from, node)]);
@@ -146,6 +219,11 @@ impl Owner {
             }
             return;
         };
+        self.end_pending(attempt, pending, step);
+        self.resume_behind(&attempt);
+    }
+
+    fn end_pending(&mut self, attempt: Attempt, pending: PendingCommit, step: HomeStep) {
         match step {
             HomeStep::Waiting => {}
             HomeStep::Commit { commit, lsn } => self.commit_pending(attempt, pending, commit, lsn),
@@ -168,6 +246,8 @@ impl Owner {
             locker,
             earlier,
             first_start,
+            repeated,
+            addition_reads,
             payload,
             participants,
             mut reply,
@@ -181,7 +261,8 @@ impl Owner {
             target: events::TARGET, event = "decided", stream = self.stream.0, epoch = epoch.0, lsn = lsn.0,
             txn = txn.0.as_u128(), attempt = attempt.number, start = start.0, blind = is_blind,
             commit = commit.0, ?written, ?deleted, checked = ?reads, earlier = ?spans(&earlier),
-            first_start = first_start.unwrap_or_default().0, participants = ?participants.keys().collect::<Vec<_>>()
+            first_start = first_start.unwrap_or_default().0, ?repeated, ?addition_reads,
+            participants = ?participants.keys().collect::<Vec<_>>()
         );
         self.closing.on_write(self.ctx.now());
         self.log
@@ -223,16 +304,19 @@ impl Owner {
 
     /// Aborts an attempt if it waits for votes.
     pub(super) fn abort_attempt(&mut self, attempt: Attempt) {
+        self.unpark(&attempt);
         if !self.adjudication.give_up_home(&attempt) {
             return;
         }
         if let Some(pending) = self.pending.remove(&attempt) {
             self.abort_pending(attempt, pending, &Refusal::GaveUp);
         }
+        self.resume_behind(&attempt);
     }
 
     /// Aborts every attempt that waits for votes: they name this epoch, and it ends.
     pub(super) fn abort_all_pending(&mut self) {
+        self.unpark_all();
         while let Some((attempt, pending)) = self.pending.pop() {
             self.adjudication.give_up_home(&attempt);
             self.abort_pending(attempt, pending, &Refusal::GaveUp);
@@ -254,24 +338,5 @@ impl Owner {
             };
             self.post(node, message.into_wire(*stream));
         }
-    }
-}
-
-/// Why another owner voted no. A lock, and what is final for the transaction, are passed on;
-/// anything else may differ for the next attempt.
-fn from_wire(refused: Refused) -> Refusal {
-    let with = Timestamp(refused.with);
-    match refused.reason() {
-        Reason::Conflict => Refusal::Conflict {
-            key: Key(refused.key),
-            with,
-            is_final: true,
-        },
-        Reason::Locked => Refusal::Locked {
-            key: Key(refused.key),
-        },
-        Reason::SnapshotTooOld => Refusal::SnapshotTooOld { window_low: with },
-        _ if refused.is_repeated => Refusal::AskHome,
-        _ => Refusal::GaveUp,
     }
 }

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::records;
 use crate::stream::calls::PendingCalls;
 use crate::stream::closing::Closing;
-use crate::stream::cross::{NamedMaps, OpenVotes, PendingCommits, other_streams};
+use crate::stream::cross::{NamedMaps, OpenVotes, ParkedCommits, PendingCommits, other_streams};
 use crate::stream::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
 use crate::stream::log::OwnerLog;
 use crate::stream::parked::ParkedRequests;
@@ -136,7 +136,7 @@ impl Owner {
         // lease.
         let moving = JournalMove::new(map.as_ref().map_or(0, |map| map.version));
         let logs_events = tracing::event_enabled!(target: events::TARGET, tracing::Level::TRACE);
-        let locks = LockTable::new(locks::TABLE_BYTES, logs_events).starting_at(range.keys.start.clone());
+        let locks = LockTable::new(locks::TABLE_BYTES, logs_events).of_range(range.set.clone());
         let mut owner = Self {
             stream,
             range,
@@ -152,6 +152,7 @@ impl Owner {
             lease_queue: LeaseQueue::default(),
             closing: Closing::new(ctx.clone(), stream, now),
             pending: PendingCommits::default(),
+            parked_commits: ParkedCommits::default(),
             votes: OpenVotes::new(ctx.config.prepare_timeout() / 4),
             named_maps: NamedMaps::new(known_map.version),
             inherited_bars: inherited_bars.filter(|_| !is_broken(Rule::InheritedBars)),

@@ -65,6 +65,9 @@ impl Owner {
         }
         if give_up {
             self.abort_attempt(attempt);
+        } else if self.parked_commits.contains(&attempt) {
+            // The adjudication does not know it, and would bar it.
+            return drop(reply.send(self.outcome(Outcome::Pending)));
         }
         let now = self.ctx.now();
         let outcome = match self.adjudication.attempt_outcome(&attempt, start, now) {

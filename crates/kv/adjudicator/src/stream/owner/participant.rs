@@ -12,10 +12,11 @@ use tokio::time::Instant;
 
 use super::Owner;
 use super::lock_events::spans;
-use crate::peer_message::{PeerContent, PeerMessage, PeerVote};
+use crate::peer_message::{PeerContent, PeerMessage, PeerVote, added_to_wire};
 use crate::request::{CommitWork, RangeRole, ReplyTo, to_wire};
 use crate::stream::calls;
 use crate::stream::cross::OutcomeQuestion;
+use crate::stream::pending_answers::{Answer, YesVote};
 
 impl Owner {
     /// What a vote depends on beside the request. `home` is `None` at the home itself.
@@ -39,17 +40,31 @@ impl Owner {
         let locked = self.locked_key(&work.keys());
         let terms = self.prepare_terms(Some(attempt.home), now);
         let is_repeated = self.adjudication.is_open(&attempt);
+        let additions = work.adding.as_ref().map(|adding| &adding.additions);
+        let request = work.request(locked.as_ref());
         match self
             .adjudication
-            .prepare(&work.request(locked.as_ref()), now, &terms)
+            .prepare_with_additions(&request, additions, now, &terms)
         {
-            Vote::Yes { lower, promise } => {
+            Vote::Yes {
+                lower,
+                promise,
+                added,
+            } => {
                 if !is_repeated {
                     self.log_locks_passed(&attempt, &work.keys());
                 }
-                self.vote_yes(work, reply, &home_node, lower, promise);
+                let yes = Yes {
+                    lower: lower.0,
+                    promise: promise.0,
+                    added: added.map(|added| added_to_wire(*added, &self.ctx.env.node)),
+                };
+                self.vote_yes(&work, reply, home_node, yes);
             }
             Vote::No(refused) => {
+                if let Some(blocker) = self.blocker(&work, &refused) {
+                    return self.park(work, reply, Some(blocker));
+                }
                 tracing::trace!(txn = %attempt.txn, stream = %self.stream, %refused, "voted no");
                 if matches!(refused, Refusal::UnknownHome { .. })
                     && self.named_maps.is_new(&self.ctx.map.borrow())
@@ -63,39 +78,43 @@ impl Owner {
         }
     }
 
-    fn vote_yes(
-        &mut self,
-        work: CommitWork,
-        reply: ReplyTo,
-        home_node: &NodeName,
-        lower: Timestamp,
-        promise: Timestamp,
-    ) {
-        let CommitWork {
-            attempt,
-            start,
-            written,
-            deleted,
-            reads,
-            earlier,
-            ..
-        } = work;
+    fn vote_yes(&mut self, work: &CommitWork, reply: ReplyTo, home_node: NodeName, yes: Yes) {
+        let (attempt, start) = (work.attempt, work.start);
         tracing::trace!(
             target: events::TARGET, event = "voted", stream = self.stream.0, epoch = self.log.epoch().0,
             txn = attempt.txn.0.as_u128(), attempt = attempt.number, home = attempt.home.0,
-            home_epoch = attempt.home_epoch.0, start = start.0, lower = lower.0, promise = promise.0, ?written,
-            ?deleted, checked = ?reads, earlier = ?spans(&earlier)
+            home_epoch = attempt.home_epoch.0, start = start.0, lower = yes.lower, promise = yes.promise,
+            written = ?work.written, deleted = ?work.deleted, checked = ?work.reads,
+            earlier = ?spans(&work.earlier), addition_reads = ?work.addition_reads()
         );
         self.closing.on_write(self.ctx.now());
-        self.votes.add(attempt, start);
+        self.votes
+            .add(attempt, start, work.adding.as_ref().map(|_| home_node.clone()));
+        let vote = YesVote {
+            attempt,
+            start,
+            home_node,
+            yes,
+            reply,
+        };
+        match self.adjudication.basis_of_vote(&attempt) {
+            Some(lsn) => self.answer_at(lsn, Answer::Vote(Box::new(vote))),
+            None => self.send_yes(vote),
+        }
+    }
+
+    pub(super) fn send_yes(&mut self, vote: YesVote) {
+        let YesVote {
+            attempt,
+            start,
+            home_node,
+            yes,
+            reply,
+        } = vote;
         let trace = reply.trace.as_ref();
         let trace = trace.map(|trace| trace.voter(&self.ctx.env.region));
         let took_us = trace.as_ref().map_or(0, |trace| trace.took_us);
-        let vote = PeerVote::Yes(Yes {
-            lower: lower.0,
-            promise: promise.0,
-        });
-        self.send_vote(attempt, start, home_node, vote, took_us);
+        self.send_vote(attempt, start, &home_node, PeerVote::Yes(yes), took_us);
         reply.voted(trace);
     }
 
@@ -112,7 +131,7 @@ impl Owner {
         reply.refused(refused);
     }
 
-    fn send_vote(
+    pub(super) fn send_vote(
         &mut self,
         attempt: Attempt,
         start: Timestamp,
@@ -155,6 +174,11 @@ impl Owner {
 
     /// The home has aborted the attempt.
     pub(in crate::stream) fn on_aborted(&mut self, attempt: &Attempt) {
+        if let Some(parked) = self.parked_commits.remove(attempt) {
+            parked
+                .reply
+                .refused(to_wire(&Refusal::GaveUp, &self.ctx.env.node));
+        }
         self.apply_outcome(attempt, AttemptEnd::Aborted);
     }
 
@@ -219,5 +243,6 @@ impl Owner {
         );
         let is_committed = matches!(end, AttemptEnd::Committed { .. });
         self.votes.remove(attempt, is_committed);
+        self.resume_behind(attempt);
     }
 }

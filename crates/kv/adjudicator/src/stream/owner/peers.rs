@@ -66,6 +66,7 @@ impl Owner {
         }
         self.check_pending();
         self.abort_overdue(at);
+        self.resume_overdue(at);
         self.ask_overdue_outcomes(at);
         if self.closes_periodically(at) {
             self.request_floor_raises(at);
@@ -87,6 +88,7 @@ impl Owner {
             promise_ends,
             self.closing.next_due(),
             self.pending.next_deadline(),
+            self.parked_commits.next_deadline(),
             self.votes.next_question_at(),
         ];
         due.into_iter().flatten().min()

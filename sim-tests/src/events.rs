@@ -76,7 +76,7 @@ pub struct Decided {
     pub earlier: Vec<(Timestamp, KeyRange)>,
     /// The written keys whose additions the owner has repeated on newer values (R26).
     pub repeated: Vec<Key>,
-    /// What it wants checked in that case.
+    /// What it wants checked in this range in that case.
     pub addition_reads: Vec<Key>,
     /// The other ranges of the transaction, whose owners voted.
     pub participants: Vec<StreamId>,
@@ -125,6 +125,8 @@ pub struct Voted {
     pub checked: Vec<KeyRange>,
     /// What it wants checked in this range from earlier snapshots on (R25).
     pub earlier: Vec<(Timestamp, KeyRange)>,
+    /// What it wants checked in this range if an addition is repeated (R26).
+    pub addition_reads: Vec<Key>,
 }
 
 /// One variant for each event; the table at [`meridian_protocol::events`] says when each is logged.

@@ -192,6 +192,7 @@ fn across_ranges(name: &str, fields: &Fields) -> Result<Event, String> {
             deleted: fields.ranges_if_any("deleted")?,
             checked: fields.ranges("checked")?,
             earlier: fields.earlier()?,
+            addition_reads: fields.keys_if_any("addition_reads")?,
         }),
         _ => Event::PrepareEnded {
             stream,

@@ -68,6 +68,8 @@ const PATHS: &[(&str, u64)] = &[
     ("session-lock", 200),
     ("local-session", 200),
     ("mirror-check", 24),
+    ("addition-waits", 200),
+    ("range-divided", 24),
     ("watch-live", 24),
     ("watch-catch-up", 24),
     ("watch-scanned", 24),

@@ -311,6 +311,7 @@ pub fn voted(epoch: u64, number: u128, (lower, promise): (u64, u64), written: &s
         deleted: Vec::new(),
         checked: keys(checked).into_iter().map(KeyRange::point).collect(),
         earlier: Vec::new(),
+        addition_reads: Vec::new(),
     }
 }
 

@@ -10,7 +10,7 @@ mod storage;
 use meridian_types::mutation::Rule;
 
 use super::{Environment, Mutation};
-use crate::plan::Plan;
+use crate::plan::{Plan, Scenario};
 
 /// A change of a plan.
 #[derive(Clone, Copy)]
@@ -96,6 +96,7 @@ impl Mutation {
             Self::Rule(Rule::GroupDependency) => {
                 ("transactions across journal groups", ranges::across_groups)
             }
+            Self::Rule(Rule::StripedSpans) => ("an operator who divides ranges", ranges::divided),
             Self::Rule(Rule::Pins) => ("an eager balancer, an operator who moves and pins", ranges::pins),
             Self::Rule(Rule::WindowLow) => ("little memory for recent writes", owners::little_memory),
             Self::Rule(Rule::TakeoverFloor | Rule::ClosureLease) => (
@@ -152,6 +153,10 @@ impl Mutation {
             Self::Rule(Rule::RepeatedVote | Rule::EveryHome) => {
                 ("transactions sent again, many ranges", ranges::resent)
             }
+            Self::Rule(Rule::CheckedHome) => (
+                "transactions sent again, three ranges, no faults",
+                ranges::resent_calmly,
+            ),
             Self::Rule(Rule::RetiredCommits) => (
                 "transactions sent again, ranges split and merged all the time",
                 ranges::resent_restless,
@@ -167,6 +172,12 @@ impl Mutation {
                 "SQL clients, split tables, constant changes of the schema",
                 sql::changing_split_tables,
             ),
+            Self::Rule(Rule::MirroredLocks) => ("the scenario that counts round trips", |plan| {
+                *plan = Plan {
+                    mutation: plan.mutation,
+                    ..Scenario::RoundTrips.plan(plan.seed)
+                }
+            }),
             Self::Rule(Rule::TableVersion) => (
                 "SQL clients, constant changes of the schema",
                 sql::changing_schema,
@@ -241,6 +252,9 @@ impl Mutation {
             ) => ("SQL clients that wait for locks, no faults", sql::waiting),
             Self::Rule(Rule::AdditionLatest | Rule::AdditionBounds | Rule::AdditionReads) => {
                 ("clients that add, no faults", sql::adding)
+            }
+            Self::Rule(Rule::VotedValues | Rule::VotedBasis | Rule::VotedReads | Rule::GuardedReads) => {
+                ("clients that add across ranges, no faults", sql::adding_across)
             }
             Self::Rule(Rule::ChangedDeletions | Rule::OldChecks | Rule::LayerRevoked) => {
                 ("SQL transactions that storage validates", sql::validated)

@@ -6,7 +6,8 @@ use meridian_adjudicator::Balance;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{ClientHost, Faults, Plan, Region, SqlClients, pick};
+use super::{ClientHost, Faults, Plan, Ranges, Region, SqlClients, pick};
+use crate::workload::number_borders;
 
 /// How long the clients of a quiet run work. Several deadlocks can be found in this time.
 const QUIET_TIME: Duration = Duration::from_secs(6);
@@ -33,6 +34,15 @@ impl Plan {
         }
         if let Some(sql) = self.sql.as_mut().filter(|_| self.has_locks) {
             sql.add_read_committed(rng);
+        }
+    }
+
+    /// Gives each number of these clients a range of its own, if there is room.
+    pub fn divide_numbers(&mut self) {
+        if !self.adders.is_empty() && self.ranges.count() + 2 <= Ranges::MOST {
+            number_borders()
+                .into_iter()
+                .for_each(|key| self.ranges.divide_at(key));
         }
     }
 

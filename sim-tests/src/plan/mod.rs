@@ -403,6 +403,9 @@ impl Plan {
             let mean = Duration::from_millis(gray.random_range(1_000..=6_000));
             // Not in the first seeds, on which the regressions of mutations rely.
             self.faults.gray = (self.seed % 9 >= 7).then_some(mean);
+            if self.seed % 4 >= 2 {
+                self.divide_numbers();
+            }
             self.aim_at_recovery();
         }
     }

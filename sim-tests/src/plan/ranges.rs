@@ -60,7 +60,7 @@ impl Ranges {
     }
 
     /// Ranges that begin at these ascending keys, owned in both active regions by turns.
-    pub(super) fn at(splits: impl Iterator<Item = String>) -> Self {
+    pub fn at(splits: impl Iterator<Item = String>) -> Self {
         let splits: Vec<Key> = splits.map(Key::from).collect();
         let regions = Region::ACTIVE.into_iter().cycle().map(Some);
         Self {

@@ -1,6 +1,6 @@
-//! Clients that change three numbers with `add`, `min` and `max`, concurrently with ordinary
-//! writers of the sum. Owners repeat such operations on newer values (R26), so no client knows what
-//! it wrote, and they are not part of the history.
+//! Clients that change three numbers with `add`, `min` and `max`, one or several at once, beside
+//! ordinary writers of the sum. Owners repeat such operations on newer values (R26), so no client
+//! knows what it wrote, and they are not part of the history.
 //!
 //! ```text
 //! for every read, and at the end: the number lies between the result of the operations that were
@@ -90,6 +90,11 @@ impl Additions {
     }
 }
 
+/// The keys at which ranges must begin so that each number lies in another one.
+pub fn number_borders() -> [Key; 2] {
+    [Min, Max].map(key)
+}
+
 fn key(operation: AtomicOperation) -> Key {
     Key::from(vec![PREFIX, b'0' + operation as u8])
 }
@@ -146,35 +151,53 @@ impl Adder {
         let index = self.all.sent.borrow().len();
         // Later operands are mostly more extreme, so that minimum and maximum keep changing.
         let far = i64::try_from(index).unwrap_or_default() + self.rng.random_range(1..10);
-        let (operation, operand) = match self.rng.random_range(0..6) {
-            0 => (Min, -far),
-            1 => (Max, far),
-            _ => (Add, self.rng.random_range(1..10)),
+        let add = (Add, self.rng.random_range(1..10));
+        let changes = match self.rng.random_range(0..9) {
+            0 => vec![(Min, -far)],
+            1 => vec![(Max, far)],
+            2 => vec![add, (Min, -far)],
+            3 => vec![add, (Max, far)],
+            4 => vec![add, (Min, -far), (Max, far)],
+            _ => vec![add],
         };
-        self.all.sent.borrow_mut().push(Sent {
+        let sent = changes.iter().map(|&(operation, operand)| Sent {
             operation,
             operand,
             is_committed: None,
         });
-        let is_committed = match self.send(operation, operand).await {
+        self.all.sent.borrow_mut().extend(sent);
+        let is_committed = match self.send(&changes).await {
             Ok(()) => Some(true),
             Err(error) if error.is_definite() => Some(false),
             Err(error) => self.outcome(&error).await,
         };
-        if let Some(sent) = self.all.sent.borrow_mut().get_mut(index) {
+        for sent in self
+            .all
+            .sent
+            .borrow_mut()
+            .iter_mut()
+            .skip(index)
+            .take(changes.len())
+        {
             sent.is_committed = is_committed;
         }
         is_committed == Some(true)
     }
 
-    async fn send(&mut self, operation: AtomicOperation, operand: i64) -> Result<(), Error> {
-        let key = key(operation);
-        let execute = match operation {
-            Add if self.rng.random_bool(0.4) => return self.add_in_transaction(operand).await,
-            Add => Execute::default().add(key, operand),
-            Min => Execute::default().min(key, operand),
-            Max => Execute::default().max(key, operand),
-        };
+    async fn send(&mut self, changes: &[(AtomicOperation, i64)]) -> Result<(), Error> {
+        if let [(Add, operand)] = *changes
+            && self.rng.random_bool(0.4)
+        {
+            return self.add_in_transaction(operand).await;
+        }
+        let execute = changes.iter().fold(
+            Execute::default(),
+            |execute, &(operation, operand)| match operation {
+                Add => execute.add(key(Add), operand),
+                Min => execute.min(key(Min), operand),
+                Max => execute.max(key(Max), operand),
+            },
+        );
         self.client.execute(&execute).await.map(drop)
     }
 

@@ -31,6 +31,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use meridian_types::Key;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
@@ -38,16 +39,17 @@ use turmoil::Sim;
 use crate::cluster::Shared;
 use crate::coordination;
 use crate::history::History;
-use crate::plan::{CLIENT_HOST, ClientHost, Plan, Scenario, WorkloadKind};
+use crate::plan::{CLIENT_HOST, ClientHost, Plan, Region, Scenario, WorkloadKind};
 use crate::seams::derive;
 use crate::sql;
 
-pub use additions::Additions;
+pub use additions::{Additions, number_borders};
 pub use audit::{AUDITOR, run as audit};
 pub use bank::{ACCOUNT_START, PREFIX as BANK, accounts, balance};
 pub use call::Call;
 pub use connector::{Connect, Connector};
 pub use counters::number_of;
+pub use divisions::REASON as DIVIDED;
 pub use operator::OPERATOR;
 pub use pairs::{Guard, is_on_at};
 pub use recorder::Recorder;
@@ -116,6 +118,9 @@ pub struct Control {
     pub working: Cell<usize>,
     /// Whether the operator still changes ranges.
     pub is_operating: Cell<bool>,
+    /// For counting round trips: where ranges have to begin, with the regions of their owners. The
+    /// operator clears it when they do.
+    pub wanted_ranges: RefCell<Vec<(Key, Region)>>,
     /// For each client, when it last committed a transaction that it began after the faults.
     pub progress: RefCell<BTreeMap<String, Option<Duration>>>,
 }
@@ -129,6 +134,7 @@ impl Control {
             phase: Cell::new(Phase::Setup),
             working: Cell::new(workers.len()),
             is_operating: Cell::new(is_operating),
+            wanted_ranges: RefCell::default(),
             progress: RefCell::new(workers.iter().map(|name| ((*name).clone(), None)).collect()),
         }
     }

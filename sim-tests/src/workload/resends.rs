@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use meridian_client::proto::kv_client::KvClient;
-use meridian_client::proto::{ExecuteRequest, Mutation};
+use meridian_client::proto::{ExecuteRequest, Mutation, Precondition, precondition};
 use meridian_client::{CommitToken, KvError, Timestamp, TxnId};
 use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use tonic::transport::Channel;
 
@@ -72,7 +72,14 @@ impl Resender {
         let copies = self.queries.iter().cycle().take(self.rng.random_range(2..=3));
         let copies = copies.map(|query| {
             let pause = self.rng.random_range(Duration::ZERO..longest_pause);
-            send(query.clone(), request.clone(), pause, self.shared.plan.deadline)
+            let mut request = request.clone();
+            // Copies have the same writes, but may check other keys.
+            let checked = PREFIXES.choose(&mut self.rng).filter(|_| self.rng.random());
+            request.preconditions.extend(checked.map(|prefix| Precondition {
+                key: format!("{prefix}absent").into(),
+                test: Some(precondition::Test::Exists(false)),
+            }));
+            send(query.clone(), request, pause, self.shared.plan.deadline)
         });
         let tokens = futures::future::join_all(copies).await;
         let mut tokens: Vec<CommitToken> = tokens.into_iter().flatten().collect();

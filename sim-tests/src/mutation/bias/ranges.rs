@@ -12,6 +12,15 @@ pub(super) fn resent(plan: &mut Plan) {
     plan.resends = true;
 }
 
+/// Each key of a copy lies in another range. Only seeds with several regions have far ones.
+pub(super) fn resent_calmly(plan: &mut Plan) {
+    resent(plan);
+    plan.ranges = Ranges::at(["a", "n"].map(String::from).into_iter());
+    (plan.faults, plan.changes, plan.sql) = (Faults::default(), None, None);
+    (plan.has_locks, plan.balance.enabled) = (true, false);
+    (plan.think, plan.chaos) = (Duration::from_secs(1), Duration::from_secs(40));
+}
+
 pub(super) fn resent_restless(plan: &mut Plan) {
     resent(plan);
     plan.changes = Some(RangeChanges::restless(&plan.clients, plan.keys));
@@ -103,6 +112,13 @@ pub(super) fn across_takeovers(plan: &mut Plan) {
         stopped_roles: &[Role::Adjudicator],
         ..Faults::default()
     };
+}
+
+pub(super) fn divided(plan: &mut Plan) {
+    plan.changes = Some(RangeChanges {
+        weights: [1, 4, 1],
+        ..RangeChanges::restless(&plan.clients, plan.keys)
+    });
 }
 
 pub(super) fn pins(plan: &mut Plan) {

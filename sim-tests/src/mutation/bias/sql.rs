@@ -176,6 +176,12 @@ pub(super) fn adding(plan: &mut Plan) {
     plan.think = Duration::from_millis(5);
 }
 
+pub(super) fn adding_across(plan: &mut Plan) {
+    adding(plan);
+    plan.split_tables();
+    plan.divide_numbers();
+}
+
 pub(super) fn triggering(plan: &mut Plan) {
     optimistic(plan, Work::Gauges);
 }

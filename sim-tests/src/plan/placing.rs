@@ -87,6 +87,10 @@ impl Plan {
             interval_ms: 500,
             ..placing.settings
         };
+        // Its setting is also the time for which shards must stay small.
+        if let Some(growth) = &mut self.growth {
+            growth.replace_after = growth.replace_after.min(placing.replace_after);
+        }
         self.trim_min_age_ms.get_or_insert(1_000);
         self.segment_bytes = self.segment_bytes.min(8 << 10);
         self.checkpoints.0 = self.checkpoints.0.min(Duration::from_secs(1));

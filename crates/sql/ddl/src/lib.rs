@@ -61,8 +61,8 @@ pub use self::database::{check_template, new_database, require_createdb};
 pub use self::definitions::follow_renames;
 pub use self::frame::{Frame, NestedQuery};
 pub use self::numbers::Numbers;
-pub use self::role::{applied_removals, is_use};
 pub use self::region::pinned_region;
+pub use self::role::{applied_removals, is_use};
 pub use self::setting_values::{setting_text, zone_of_interval};
 
 /// Runs one statement that changes the catalog.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_types::StreamId;
+use meridian_types::{LockMode, StreamId, TableKey};
 
 use super::Log;
 use crate::events::{Claim, Event, LockEvent};
@@ -14,7 +14,8 @@ pub(super) struct Entry<'a> {
     /// The event that made it.
     pub(super) index: usize,
     pub(super) is_firm: bool,
-    pub(super) is_mirror: bool,
+    /// The key's owner decides about it (R36).
+    pub(super) is_copy: bool,
 }
 
 /// The locks of one owner.
@@ -47,7 +48,7 @@ impl<'a> Table<'a> {
             claim,
             index,
             is_firm,
-            is_mirror: matches!(event, LockEvent::Granted { is_mirror: true, .. }),
+            is_copy: matches!(event, LockEvent::Granted { is_mirror: true, .. }) && !is_weak(claim),
         };
         match event {
             LockEvent::Queued(claim) => self.queued.push(entry(claim, false)),
@@ -69,6 +70,12 @@ impl<'a> Table<'a> {
             | LockEvent::Passed(_) => {}
         }
     }
+}
+
+/// Whether it is a weak table lock, which a mirror grants by itself (R36).
+pub(super) fn is_weak(claim: &Claim) -> bool {
+    let is_on_table = TableKey::parse(claim.lock.key.as_ref()).is_some_and(|key| key.rest.is_empty());
+    is_on_table && claim.lock.mode <= LockMode::RowExclusive
 }
 
 /// Whether the first lock holds up the other.

@@ -2,7 +2,7 @@
 //! conflict:
 //!
 //! - **Exclusion.** One is not granted while the other is held and has not yielded. A firm lock
-//!   never yields. Mirrors of locks (R36) may overlap.
+//!   never yields. At a mirror (R36), two locks may overlap unless one is a weak table lock.
 //! - **Queues.** One is not granted while the other has waited for longer, unless the owner names
 //!   one of the rule's exceptions.
 //! - **Grants.** For every answer with `newest`, and every committed T that writes one of its keys
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use meridian_types::{Epoch, StreamId, TxnId};
 
-use super::lock_tables::{Entry, Tables, conflict, replay};
+use super::lock_tables::{Entry, Tables, conflict, is_weak, replay};
 use super::log::writes;
 use super::{Log, Violation};
 use crate::events::{Cycle, Event, LockEvent, Seconds, Short, ShortSession};
@@ -30,12 +30,9 @@ pub fn exclusion(log: &Log<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     replay(log, |index, event, table, _| {
         let (what, against) = match event {
-            LockEvent::Granted {
-                claim,
-                is_mirror: false,
-                ..
-            } => {
-                let mut holders = table.unyielded();
+            LockEvent::Granted { claim, is_mirror, .. } => {
+                let is_copy = *is_mirror && !is_weak(claim);
+                let mut holders = table.unyielded().filter(|held| !(is_copy && held.is_copy));
                 (
                     "is passed by a grant",
                     holders.find(|held| conflict(held.claim, claim)),

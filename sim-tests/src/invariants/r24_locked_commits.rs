@@ -3,7 +3,7 @@
 //!
 //! - If its mode excludes writes, the transaction does not write its key. Exempt are a session that
 //!   holds the key in a mode that permits writes, and additions concurrent with locks for
-//!   additions or with ROW SHARE, which FOR KEY SHARE takes: an addition changes no key. The mirror
+//!   additions or with ROW SHARE, which FOR KEY SHARE takes: an addition changes no key. The copy
 //!   of a lock (R36) holds up no write. On a key of SQL, SHARE UPDATE EXCLUSIVE permits writes too.
 //! - If its mode excludes checks, the transaction does not check exactly its key. Exempt is a
 //!   session that holds the key in a mode that excludes writes.
@@ -46,7 +46,7 @@ fn forbids(held: &Entry<'_>, passed: &Passed, table: &Table<'_>) -> bool {
     let is_online = is_table_key(&key.0) && holds(|own| own == LockMode::ShareUpdateExclusive);
     let may_write = holds(LockMode::permits_writes) || is_online || (admits_additions && adds);
     let checks = passed.checked.contains(&KeyRange::point(key.clone()));
-    (mode.excludes_writes() && writes && !may_write && !held.is_mirror)
+    (mode.excludes_writes() && writes && !may_write && !held.is_copy)
         || (mode.excludes_checks() && checks && !holds(LockMode::excludes_writes))
 }
 

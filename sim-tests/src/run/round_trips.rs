@@ -16,8 +16,8 @@ const LIMIT: Duration = Duration::from_secs(900);
 impl Simulation {
     /// Polls the SQL client between the steps, while all other clients are idle.
     pub(super) fn count_round_trips(&mut self) -> Result<(), Violation> {
-        let shared = self.shared.clone();
-        let mut client = Box::pin(round_trips::run(&shared));
+        let (shared, control) = (self.shared.clone(), self.workload.control.clone());
+        let mut client = Box::pin(round_trips::run(&shared, &control));
         while shared.time.elapsed() < LIMIT {
             if let Some(result) = client.as_mut().now_or_never() {
                 let missed = result.map_err(|error| Violation::new(NAME, error.to_string(), []))?;

@@ -1,5 +1,5 @@
 //! Counts the round trips between regions for which a SQL client waits. The client is in region
-//! `b`, all owners are in `a`, and nothing contends.
+//! `b`, nothing contends, and all owners are in `a` until the cases with [`local`] rows.
 //!
 //! Computation takes no simulated time, and a message within a region little. So the time of a
 //! request counts its sequential waits, whichever service causes them. Concurrent messages count
@@ -7,6 +7,7 @@
 
 mod cases;
 mod deadlock;
+mod local;
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -21,6 +22,7 @@ use super::connection::{Connection, Request};
 use crate::cluster::Shared;
 use crate::cluster::postgres::Port;
 use crate::plan::{Regions, SqlClients};
+use crate::workload::Control;
 use cases::{Case, FirstCost, MODE, RANGE_IDS, RANGES, SETUP, Step, UNIQUE};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -46,7 +48,7 @@ pub fn borders() -> Vec<Key> {
 
 /// Prints the counts of all transactions, and returns a line for each missed goal. It uses no timer
 /// and wakes nobody, so it must be polled after each step.
-pub async fn run(shared: &Shared) -> Outcome<Vec<String>> {
+pub async fn run(shared: &Shared, control: &Control) -> Outcome<Vec<String>> {
     pause(shared, START).await;
     until(|| shared.newest_map().reshaping.mirroring.len() == borders().len()).await;
     let port = shared.postgres.beginning_with(1, &shared.plan).into_iter().next();
@@ -62,16 +64,37 @@ pub async fn run(shared: &Shared) -> Outcome<Vec<String>> {
             port: port.clone(),
         });
     }
-    let (mut missed, mut number) = (Vec::new(), 0);
+    let mut number = 0;
     for (client, goal) in clients.iter_mut().zip([1, 2]) {
-        client.warm_up(goal, &mut number).await?;
+        client
+            .warm_up(&cases::scatter(borders().len() + 1), goal, &mut number)
+            .await?;
     }
     println!("Round trips of each attempt, their goal, and the time of the last attempt:\n");
     print_row("transaction", &MODES.map(|(mode, _)| mode.to_owned()));
-    for case in cases::all() {
+    let mut missed = judge_all(cases::all(), &mut clients, &mut number).await?;
+    if !is_scattered(shared) {
+        missed.push("the rows of the table scattered are not in all ranges".to_owned());
+    }
+    missed.extend(deadlock::judge(shared, &port).await?);
+
+    local::set_up(control, &port).await?;
+    for client in &mut clients {
+        client.warm_up(&cases::local_inserts(), 1, &mut number).await?;
+    }
+    missed.extend(judge_all(cases::local(), &mut clients, &mut number).await?);
+    let far = shared.postgres.beginning_with(0, &shared.plan).into_iter().next();
+    local::check_locks(shared, control, &port, &far.ok_or("no SQL node")?).await?;
+    Ok(missed)
+}
+
+/// Prints a row for each case, and returns a line for each missed goal.
+async fn judge_all(cases: Vec<Case>, clients: &mut [Client<'_>], number: &mut usize) -> Outcome<Vec<String>> {
+    let mut missed = Vec::new();
+    for case in cases {
         let (mut cells, mut first_cost) = (Vec::new(), case.first_cost);
         for (client, goal) in clients.iter_mut().zip(case.goals) {
-            let judged = client.judge(&case, goal, first_cost.take(), &mut number).await;
+            let judged = client.judge(&case, goal, first_cost.take(), number).await;
             cells.push(match judged {
                 Ok(counts) => counts,
                 Err(why) => {
@@ -84,10 +107,6 @@ pub async fn run(shared: &Shared) -> Outcome<Vec<String>> {
         }
         print_row(&case.name, &cells);
     }
-    if !is_scattered(shared) {
-        missed.push("the rows of the table scattered are not in all ranges".to_owned());
-    }
-    missed.extend(deadlock::judge(shared, &port).await?);
     Ok(missed)
 }
 
@@ -101,12 +120,12 @@ struct Client<'a> {
 
 impl Client<'_> {
     /// Writes all ranges until they have owners that grant locks, and whose leads have settled.
-    async fn warm_up(&mut self, goal: u32, number: &mut usize) -> Outcome<()> {
-        let (steps, mut times) = (cases::scatter(borders().len() + 1), Vec::new());
+    async fn warm_up(&mut self, steps: &[Step], goal: u32, number: &mut usize) -> Outcome<()> {
+        let mut times = Vec::new();
         // Tighter than `round_trips`, which leaves the cases a margin.
         let limit = Regions::FAR_WAY * 2 * goal + Regions::FAR_WAY / 2;
         for _ in 0..MAX_WARM_UPS {
-            times = self.attempt(&steps, number).await?;
+            times = self.attempt(steps, number).await?;
             if times.iter().sum::<Duration>() < limit {
                 return Ok(());
             }

@@ -1,5 +1,5 @@
 //! An operator who makes each kind of planned change once, while one session holds promised locks
-//! and another waits for them. For counting round trips, it only splits a table.
+//! and another waits for them. For counting round trips, it only divides tables.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{Connect, Connector, Control, OPERATOR, Phase};
 use crate::cluster::Shared;
-use crate::plan::ClientHost;
+use crate::plan::{ClientHost, Region};
 
 /// Where a range is split.
 const BORDER: &str = "bank/24";
@@ -62,7 +62,8 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>) -> turmoil::Result {
     Ok(())
 }
 
-/// Splits at these keys. Unlike configured ranges, the new ones mirror control keys (R36).
+/// Splits at these keys. Unlike configured ranges, the new ones mirror control keys (R36). Then it
+/// serves [`Control::wanted_ranges`] until the faults end.
 pub async fn split(shared: Rc<Shared>, control: Rc<Control>, borders: Vec<Key>) -> turmoil::Result {
     let client = Connector::new(OPERATOR, &shared, &ClientHost::plain()).client()?;
     control.reached(Phase::Chaos).await;
@@ -71,7 +72,44 @@ pub async fn split(shared: Rc<Shared>, control: Rc<Control>, borders: Vec<Key>) 
     for border in borders {
         change_ranges(&client, &shared, RangeChange::Split(border.0)).await?;
     }
+    while control.phase.get() == Phase::Chaos {
+        let wanted = control.wanted_ranges.borrow().clone();
+        for (border, region) in &wanted {
+            place(&client, &shared, border, *region).await?;
+        }
+        control.wanted_ranges.borrow_mut().drain(..wanted.len());
+        sleep(REST).await;
+    }
     Ok(())
+}
+
+/// Lets a range begin at this key, and be owned in this region.
+async fn place(client: &Client, shared: &Shared, border: &Key, region: Region) -> turmoil::Result {
+    let range = || {
+        shared
+            .newest_map()
+            .lookup(border)
+            .cloned()
+            .ok_or("no range holds the border")
+    };
+    if range()?.keys.start != *border {
+        change_ranges(client, shared, RangeChange::Split(border.0.clone())).await?;
+    }
+    let (range, plan) = (range()?, &shared.plan);
+    let is_there = |node: &str| plan.regions.of_node(node) == region;
+    if range
+        .candidates
+        .first()
+        .is_some_and(|node| is_there(&node.to_string()))
+    {
+        return Ok(());
+    }
+    let mut nodes = range.candidates.iter().map(ToString::to_string);
+    let node = nodes
+        .find(|node| is_there(node))
+        .ok_or("the region has no adjudicator")?;
+    let range = range.id.0;
+    change_ranges(client, shared, RangeChange::Move(RangeMove { range, node })).await
 }
 
 async fn change(client: &Client, shared: &Shared) -> turmoil::Result {
@@ -84,7 +122,7 @@ async fn change(client: &Client, shared: &Shared) -> turmoil::Result {
     leaving.dedup();
     let move_to = |service: &str| {
         let map = shared.newest_map();
-        let range = map.entries.iter().find(|range| range.keys.contains(&border.0));
+        let range = map.entries.iter().find(|range| range.set.contains(&border.0));
         RangeChange::Move(RangeMove {
             range: range.map_or(0, |range| range.id.0),
             node: shared.plan.node_counts.node_of(service).unwrap_or_default(),

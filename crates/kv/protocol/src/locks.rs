@@ -8,8 +8,8 @@
 //! Conflict checks never rely on a lock, so the table may be lost at any time, and a full table
 //! grants without recording. A holder that must know of that asks for a confirmation (R23a).
 //!
-//! A lock on a key before the range is a mirror of one that the key's owner has granted (R36). It
-//! waits for nothing, and only holds up checks.
+//! On a mirrored key (R36), only table locks are asked for. The renewal of any but a weak one is a
+//! *copy* of what the key's owner has granted. Copies may overlap, and hold up no write.
 //!
 //! A [bystander](LockerId::bystander) waits only for the holders that came before it (R23c). Its
 //! grant is noted so that its repeated request is done, but it never joins the holders of the key.
@@ -22,6 +22,7 @@ mod confirmations;
 mod deadlock;
 mod holders;
 mod listing;
+mod mirrors;
 mod queues;
 mod turns;
 
@@ -29,10 +30,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meridian_types::{
-    Grant, Key, LOCK_LEASE, Lock, LockMode, LockWait, LockerId, PackedLocks, Timestamp, is_table_key,
+    Grant, Key, KeySet, LOCK_LEASE, Lock, LockMode, LockWait, LockerId, PackedLocks, Timestamp, is_table_key,
 };
 
 pub use commits::CommitKeys;
+pub use mirrors::{Reach, is_version_key};
 pub use queues::OVERTAKEN_FOR;
 pub use turns::{LONGEST_TURN_WAIT, MAX_TURN_KEYS};
 
@@ -159,8 +161,8 @@ pub struct LockTable {
     last_wait: WaitId,
     size_bytes: usize,
     limit_bytes: usize,
-    /// The first key of the range.
-    start: Key,
+    /// The keys of the range. `None`: all.
+    own: Option<KeySet>,
     grace: Option<Grace>,
     now: Duration,
 }
@@ -176,15 +178,18 @@ impl LockTable {
         }
     }
 
-    /// The table of a range that begins with this key.
+    /// The table of a range with these keys.
     #[must_use]
-    pub fn starting_at(self, start: Key) -> Self {
-        Self { start, ..self }
+    pub fn of_range(self, keys: KeySet) -> Self {
+        Self {
+            own: Some(keys),
+            ..self
+        }
     }
 
     /// Whether locks on this key are mirrors (R36).
     pub fn is_mirrored(&self, key: &Key) -> bool {
-        *key < self.start
+        self.own.as_ref().is_some_and(|own| !own.contains(&key.0))
     }
 
     /// Whether nothing is held or waited for, and no holder of a predecessor is expected.
@@ -240,7 +245,7 @@ impl LockTable {
             }) => {
                 let newer =
                     |key: &Key| unchanged_since.and_then(|since| Some(written(key)).filter(|at| *at > since));
-                let mut grant = self.take_free(requester, locks, wanted, newer);
+                let mut grant = self.take_free(requester, locks, wanted, false, newer);
                 if locker.is_bulk() && grant.newest_skipped == Timestamp::ZERO && self.is_crowded() {
                     grant.newest_skipped = Grant::CROWDED;
                 }
@@ -266,7 +271,7 @@ impl LockTable {
             }
             LockAction::Renew => {
                 requester.goes_ahead = true;
-                self.take_free(requester, locks, locks.len(), |_| None);
+                self.take_free(requester, locks, locks.len(), true, |_| None);
                 if let Some(packed) = self.packed.get(&locker) {
                     step = LockStep::Done(Grant {
                         newest: Timestamp(packed.digest()),
@@ -299,7 +304,7 @@ impl LockTable {
             events: self.events.take(),
             last_wait: self.last_wait,
             limit_bytes: self.limit_bytes,
-            start: self.start.clone(),
+            own: self.own.take(),
             now: self.now,
             ..Self::default()
         };
@@ -321,6 +326,7 @@ impl LockTable {
         requester: Requester,
         locks: &[Lock],
         wanted: usize,
+        is_renewal: bool,
         newer: impl Fn(&Key) -> Option<Timestamp>,
     ) -> Grant {
         let mut grant = Grant::default();
@@ -331,9 +337,12 @@ impl LockTable {
             if !self.holds(requester.locker, lock) {
                 let one = std::slice::from_ref(lock);
                 let requester = self.as_upgrade(requester, one);
-                // The release of the last holder may reach a mirror after the next one's lock.
-                if !self.is_mirrored(&lock.key) && self.blocked_until(WaitId::NEW, requester, lock).is_some()
-                {
+                let is_blocked = match is_renewal && self.is_copy(lock) {
+                    // The release of the last holder may reach a mirror after the next one's copy.
+                    true => self.meets_weak(requester.locker, lock),
+                    false => self.blocked_until(WaitId::NEW, requester, lock).is_some(),
+                };
+                if is_blocked {
                     continue;
                 }
                 if let Some(at) = newer(&lock.key) {

@@ -7,11 +7,14 @@
 //! request ──> steps ──> owner 1: done ──> owner 2: waits for up to a second ──> WAITING
 //! request ──> deadlock? ──> owner 2: done ──> owners of the watched keys ──> DONE
 //! ```
-//! A lock that holds up checks is copied to the mirrors of its key as soon as it is granted (R36).
+//! Mirrors grant table locks too. Any other lock that holds up checks is copied to the mirrors of
+//! its key as soon as it is granted (R36).
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `request` | checks a request, and splits it by range |
+//! | `places` | which ranges keep a lock |
+//! | `strong` | the table locks that mirrors grant |
 //! | `concurrent` | tries all ranges at once, or does not await those of other regions |
 //! | `owner` | one call to the owner of a range |
 //! | `relay` | has a far owner send what must follow its grant |
@@ -22,24 +25,27 @@ mod concurrent;
 mod deadlock;
 mod listing;
 mod owner;
+mod places;
 mod relay;
 mod request;
+mod strong;
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::locks::{UNAWAITED, join_skipped};
+use meridian_rpc::locks::{CONFIRMING, UNAWAITED, join_skipped};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{LockRequest, LockResponse};
-use meridian_types::{ClusterVersion, RangeMap};
+use meridian_types::ClusterVersion;
 use tokio::time::Instant;
 
 use crate::processor::Processor;
 
 pub(crate) use listing::RecentWaits;
 use owner::Failed;
+pub(crate) use places::Places;
 use request::Step;
 pub(crate) use request::{check_request, is_wait};
 
@@ -123,9 +129,10 @@ impl Processor {
         let mut is_repeated_try = false;
         loop {
             let map = self.owners.map();
+            let places = self.places(&map);
             let answer = match request.action() {
-                Action::Renew | Action::Release => self.tell_all(&map, request, limits).await,
-                _ => self.take_locks(&map, request, limits).await,
+                Action::Renew | Action::Release => self.tell_all(places, request, limits).await,
+                _ => self.take_locks(places, request, limits).await,
             };
             match answer {
                 Ok(_) if is_repeated_try => return Ok(response(Status::Waiting)),
@@ -140,15 +147,19 @@ impl Processor {
     /// others.
     async fn tell_all(
         &self,
-        map: &RangeMap,
+        places: Places<'_>,
         request: &LockRequest,
         limits: Limits,
     ) -> Result<LockResponse, Failed> {
-        let steps = request::with_mirrors(map, request)?;
+        let steps = request::with_mirrors(places, request)?;
         if request.action() == Action::Release && request.wanted == UNAWAITED {
             return self.tell_unawaited(request, steps, limits).await;
         }
-        self.tell(request, &steps, limits).await
+        let answer = self.tell(request, &steps, limits).await?;
+        if request.wanted == CONFIRMING && answer.status() == Status::Done && !answer.taken.is_empty() {
+            return Box::pin(self.confirm_elsewhere(places, request, answer, limits)).await;
+        }
+        Ok(answer)
     }
 
     /// Joins the answers of these steps. Only those to a confirmation (R23a) and to the renewal of
@@ -181,12 +192,12 @@ impl Processor {
     /// Copies the granted locks at these positions to their mirrors, as a renewal would.
     async fn copy_to_mirrors(
         &self,
-        map: &RangeMap,
+        places: Places<'_>,
         request: &LockRequest,
         granted: &[u32],
         limits: Limits,
     ) -> Result<(), Failed> {
-        let steps = request::mirrors(map, request, granted);
+        let steps = request::mirrors(places, request, granted);
         if steps.is_empty() {
             return Ok(());
         }
@@ -196,24 +207,34 @@ impl Processor {
 
     async fn take_in_order(
         &self,
-        map: &RangeMap,
+        places: Places<'_>,
         request: &LockRequest,
         mut steps: Vec<Step>,
         limits: Limits,
     ) -> Result<LockResponse, Failed> {
         let is_try = request.action() == Action::Try;
-        let mut watches = request::watch(map, request, &mut steps);
+        let mut watches = request::watch(places, request, &mut steps);
         let mut whole = response(Status::Done);
-        let mut rest = steps.iter();
+        let mut rest = steps.iter_mut();
         while let Some(step) = rest.next() {
             let taken = u32::try_from(whole.taken.len()).unwrap_or(u32::MAX);
             let wanted = request.wanted.saturating_sub(taken);
             if is_try && wanted == 0 && step.watched.is_empty() {
                 continue;
             }
-            let is_last = rest.as_slice().is_empty();
+            let strong = request::leading_strong(places, request, step).filter(|_| !is_try || wanted > 0);
+            if let Some(position) = strong {
+                let answer = Box::pin(self.take_at_mirrors(places, request, position, limits)).await?;
+                if answer.status() != Status::Done {
+                    return Ok(unfinished(whole, answer, is_try));
+                }
+                merge(&mut whole, &answer);
+                step.positions
+                    .retain(|at| *at != position || !answer.taken.is_empty());
+            }
+            let is_last = rest.len() == 0;
             let relayed = is_last
-                .then(|| self.relayed(map, request, step, &watches, 1))
+                .then(|| self.relayed(places, request, step, &watches, 1))
                 .flatten();
             let part = step.request(request, wanted);
             let (answer, is_complete) = self.ask_relaying(step, part, relayed, limits).await?;
@@ -228,14 +249,17 @@ impl Processor {
                 true => whole.taken.extend(answer.taken.iter().filter_map(position)),
                 false => whole.taken.extend(&step.positions),
             }
+            if let Some(position) = strong.filter(|position| !whole.taken[before..].contains(position)) {
+                Box::pin(self.give_back(places, request, &[position], limits)).await?;
+            }
             if is_last {
                 watches = match is_complete {
                     true => Vec::new(),
-                    false => request::with_copies(map, request, &whole.taken[before..], watches),
+                    false => request::with_copies(places, request, &whole.taken[before..], watches),
                 };
                 break;
             }
-            self.copy_to_mirrors(map, request, &whole.taken[before..], limits)
+            self.copy_to_mirrors(places, request, &whole.taken[before..], limits)
                 .await?;
             if !is_try && Instant::now() >= limits.steps {
                 return Ok(unfinished(whole, response(Status::Waiting), is_try));

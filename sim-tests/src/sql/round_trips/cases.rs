@@ -10,7 +10,7 @@ pub(super) const UNIQUE: char = '#';
 pub(super) const MODE: char = '@';
 
 /// The borders of ranges are keys of the first table.
-pub(super) const SETUP: &str = "CREATE TABLE scattered (id int PRIMARY KEY);
+pub(super) const SETUP: &str = "CREATE TABLE scattered (id int PRIMARY KEY, note text);
     CREATE TABLE stock (id int PRIMARY KEY, sold int, note text);
     CREATE TABLE item (id int PRIMARY KEY);
     CREATE TABLE sale (id serial PRIMARY KEY, item int NOT NULL REFERENCES item);
@@ -18,6 +18,7 @@ pub(super) const SETUP: &str = "CREATE TABLE scattered (id int PRIMARY KEY);
     CREATE TABLE reading_off (id serial PRIMARY KEY, n int);
     CREATE TABLE reading_on (id serial PRIMARY KEY, n int);
     INSERT INTO stock SELECT n, 0, '' FROM generate_series(1, 500) n;
+    INSERT INTO scattered SELECT n / 3 * 10000000 + n % 3 + 1 FROM generate_series(0, 11) n;
     INSERT INTO item SELECT generate_series(1, 120)";
 
 /// A request whose answer the client awaits.
@@ -62,7 +63,7 @@ impl Case {
 }
 
 pub(super) fn all() -> Vec<Case> {
-    [single(), session_locks(), sized(1), sized(10)]
+    [single(), divided(), session_locks(), sized(1), sized(10)]
         .into_iter()
         .flatten()
         .collect()
@@ -144,6 +145,96 @@ fn single() -> Vec<Case> {
             committed([shared, insert]),
         ),
     ]
+}
+
+/// These lock rows of mirrors (R36), and cost what they would in one range.
+fn divided() -> Vec<Case> {
+    let row = |range: i32| range * RANGE_IDS + 1;
+    let update = |range| format!("UPDATE scattered SET note = '#' WHERE id = {}", row(range));
+    let all = Vec::from_iter((0..RANGES).map(|range| row(range).to_string())).join(", ");
+    let in_all = format!("SELECT FROM scattered WHERE id IN ({all}) FOR UPDATE");
+    let skipping = format!(
+        "SELECT FROM scattered WHERE id BETWEEN {0} AND {0} + 2 LIMIT 1 FOR UPDATE SKIP LOCKED",
+        row(2)
+    );
+    vec![
+        case(
+            "FOR UPDATE in all ranges, ROLLBACK",
+            [1, 1],
+            rolled_back([&in_all]),
+        )
+        .after(FirstCost::IdleRange),
+        case(
+            "NOWAIT in all ranges, ROLLBACK",
+            [1, 1],
+            rolled_back([format!("{in_all} NOWAIT")]),
+        ),
+        case(
+            "SKIP LOCKED in a later range, ROLLBACK",
+            [1, 1],
+            rolled_back([skipping]),
+        ),
+        case(
+            "updates in two later ranges",
+            [1, 3],
+            committed([update(1), update(2)]),
+        ),
+    ]
+}
+
+/// These change only rows that are owned in the client's region, so they await only the journal.
+pub(super) fn local() -> Vec<Case> {
+    let update = |id: usize| format!("UPDATE shelf SET n = n + 1, note = '#' WHERE id = {id}");
+    let mut order = vec![
+        "SELECT next FROM depot WHERE id = 1000 FOR UPDATE".to_owned(),
+        "UPDATE depot SET next = next + 1, note = '#' WHERE id = 1000".to_owned(),
+        "INSERT INTO booking VALUES (1000 + #, 1000)".to_owned(),
+    ];
+    for id in 1001..=1003 {
+        order.push(format!("SELECT n FROM shelf WHERE id = {id} FOR UPDATE"));
+        order.push(update(id));
+    }
+    let mut inserted = committed(["INSERT INTO shelf VALUES (2000 + #)"]);
+    inserted.extend(committed(["DELETE FROM shelf WHERE id = 2000 + #"]));
+    vec![
+        case(
+            "block of 3 updates of local rows",
+            [1, 1],
+            committed((1001..=1003).map(update)),
+        ),
+        case(
+            "local FOR UPDATE, updates, insert with a foreign key",
+            [1, 1],
+            committed(order),
+        ),
+        case("local update, ROLLBACK", [0, 0], rolled_back([update(1001)])),
+        case(
+            "local block with an insert, and one with its deletion",
+            [2, 2],
+            inserted,
+        ),
+        case(
+            "local autocommit insert with a far parent",
+            [1, 1],
+            each(["INSERT INTO parcel VALUES (1000 + #, 1)"]),
+        )
+        .after(FirstCost::IdleRange),
+        case(
+            "LOCK TABLE of a table in both regions, ROLLBACK",
+            [1, 1],
+            rolled_back(["LOCK TABLE shelf"]),
+        )
+        .after(FirstCost::IdleRange),
+    ]
+}
+
+/// A block that writes the local rows of all tables.
+pub(super) fn local_inserts() -> Vec<Step> {
+    committed([
+        "INSERT INTO depot VALUES (1000 + #)",
+        "INSERT INTO shelf VALUES (2000 + #)",
+        "INSERT INTO booking VALUES (1000 + #, 1000)",
+    ])
 }
 
 /// Each takes a session's advisory lock in one round trip, and releases it in none.

@@ -36,7 +36,10 @@ pub(super) fn after_grant(ctx: &Arc<Context>, request: &mut RangeLockRequest, re
     let (Some(Request::Lock(lock)), Ok(permit)) = (&request.request, sender.try_reserve_owned()) else {
         return;
     };
-    let tried = (lock.action() == Action::Try).then_some(lock.locks.len());
+    // A try that chooses among its locks is complete with any of them, unless they need copies.
+    let is_watch = |next: &RelayedLockRequest| next.lock.as_ref().is_some_and(|next| next.locks.is_empty());
+    let chooses = (lock.wanted as usize) < lock.locks.len() && request.relayed.iter().all(is_watch);
+    let tried = (lock.action() == Action::Try && !chooses).then_some(lock.locks.len());
     let (ctx, relayed) = (ctx.clone(), std::mem::take(&mut request.relayed));
     let caller = std::mem::replace(&mut reply.permit, permit);
     tokio::spawn(async move {

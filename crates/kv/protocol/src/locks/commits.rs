@@ -8,8 +8,8 @@
 
 use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId, is_table_key};
 
-use super::LockTable;
 use super::turns::is_turn;
+use super::{LockTable, Reach, is_version_key};
 use crate::conflict::is_one_key;
 
 /// What a commit touches in one range.
@@ -67,16 +67,15 @@ impl LockTable {
         }
         let mut locked = None;
         for key in commit.written.iter().chain(&deleted) {
-            // The key's own owner votes too, and knows who may write it.
-            if self.is_mirrored(key) {
-                continue;
-            }
+            // The key's own owner votes too, and knows all locks but the weak ones.
+            let is_mirrored = self.is_mirrored(key);
             // Holders of ForAddition would wait for each other if their commits had lost the hint,
             // as those across ranges do.
             let adds = commit.added.binary_search(key).is_ok()
                 || self.has_mode(commit, key, |mode| mode == LockMode::ForAddition);
             let excludes = |mode: LockMode| {
                 mode.excludes_writes()
+                    && (!is_mirrored || Reach::of(key.as_ref(), mode) == Reach::Any)
                     && !(adds && matches!(mode, LockMode::ForAddition | LockMode::RowShare))
             };
             // An online change writes the version of a table beside its writers.
@@ -103,7 +102,10 @@ impl LockTable {
             return None;
         }
         let is_doubtful = |key: &&Key| {
-            !self.is_mirrored(key) && (self.grace.is_some() || self.meets(commit, key, |_| true))
+            let is_mirrored = self.is_mirrored(key);
+            let counts = |mode| !is_mirrored || Reach::of(key.as_ref(), mode) == Reach::Any;
+            (!is_mirrored || is_version_key(key.as_ref()))
+                && (self.grace.is_some() || self.meets(commit, key, counts))
         };
         commit.written.iter().find(is_doubtful).cloned()
     }

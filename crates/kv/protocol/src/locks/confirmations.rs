@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use meridian_types::{Grant, Key, KeyRange, LOCK_CERTAIN_FOR, Lock};
 
+use super::mirrors::is_weak;
 use super::queues::Requester;
 use super::{CommitKeys, LockAction, LockTable, LockerRequest};
 use crate::conflict::is_one_key;
@@ -111,9 +112,13 @@ impl LockTable {
         requester.goes_ahead = true;
         let mut lost = Grant::default();
         for (position, lock) in locks.iter().enumerate() {
-            let grace = self.grace.as_ref();
+            // R36: without firmness, it searches for a weak lock that may never have been here.
+            let grace = self
+                .grace
+                .as_ref()
+                .filter(|_| requester.is_firm || !is_weak(lock));
             if grace.is_some_and(|grace| grace.may_reclaim(requester.locker.session, lock)) {
-                self.take_free(requester, std::slice::from_ref(lock), 1, |_| None);
+                self.take_free(requester, std::slice::from_ref(lock), 1, true, |_| None);
             }
             if !self.holds(requester.locker, lock) {
                 lost.taken.push(position);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use meridian_types::{Key, KeyRange, KnownKeys, Lock, LockEntry, LockWait, LockWaiting, LockerId};
+use meridian_types::{Key, KeySet, KnownKeys, Lock, LockEntry, LockWait, LockWaiting, LockerId};
 
 use super::holders::Hold;
+use super::mirrors::is_weak;
 use super::queues::Requester;
 use super::turns::is_turn;
-use super::{LockAction, LockTable, LockerRequest, WaitId, obstructs};
+use super::{LockAction, LockTable, LockerRequest, Reach, WaitId, obstructs};
 
 /// A wait names so many of the waiters ahead of it, or a listing would grow with the square of a
 /// queue's length. The others are reached through those.
@@ -43,7 +44,7 @@ impl LockTable {
         let held = self
             .held()
             .take_while(|_| !only_waiting)
-            .filter(|(lock, _)| !self.is_mirrored(&lock.key))
+            .filter(|(lock, _)| !self.is_copy(lock))
             .map(|(lock, hold)| LockEntry {
                 lock,
                 locker: hold.locker,
@@ -178,19 +179,28 @@ impl LockTable {
 }
 
 impl LockerRequest {
+    /// Whether an heir applies this request from [`LockTable::hand_over`] first: it keeps a firm
+    /// weak lock of a mirror, for which a strong lock that another source has granted may wait.
+    pub fn is_inherited_first(&self, is_own: impl Fn(&[u8]) -> bool) -> bool {
+        let is_at_mirror = |lock: &Lock| is_weak(lock) && !is_own(lock.key.as_ref());
+        self.is_firm && self.action == LockAction::Renew && self.locks.iter().any(is_at_mirror)
+    }
+
     /// The part of a request from [`LockTable::hand_over`] that a range inherits in a split or
     /// merge. `source`: the keys of the range that has handed it over.
-    pub fn inherited(&self, source: &KeyRange, heir: &KnownKeys<'_>) -> Option<Self> {
+    pub fn inherited(&self, source: &KeySet, heir: &KnownKeys<'_>) -> Option<Self> {
         if self.action == LockAction::Adopt {
             return self.adoption_within(heir.own);
         }
         let is_inherited = |lock: &&Lock| {
             let key = lock.key.as_ref();
-            if heir.own.contains(key) {
-                // A mirror may outlast its lock, and must not replace that of the next holder.
-                source.contains(key)
-            } else {
-                self.action == LockAction::Renew && lock.mode.excludes_checks() && heir.mirrors(key)
+            let is_held = self.action == LockAction::Renew;
+            match Reach::of(key, lock.mode) {
+                Reach::Any if !source.contains(key) => is_held && heir.contains(key),
+                // A copy may outlast its lock, and must not replace that of the next holder.
+                _ if heir.own.contains(key) => source.contains(key),
+                Reach::Copied | Reach::All => is_held && heir.mirrors(key),
+                Reach::Owner | Reach::Any => false,
             }
         };
         let locks: Vec<Lock> = self.locks.iter().filter(is_inherited).cloned().collect();

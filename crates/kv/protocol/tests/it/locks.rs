@@ -1,6 +1,7 @@
 //! The lock table, one rule at a time (R23, R24).
 
 mod bystanders;
+mod mirrors;
 mod model;
 mod turns;
 
@@ -477,7 +478,7 @@ fn a_long_queue_is_served_in_order_and_listed_briefly() {
 #[test]
 fn mirrors_of_locks_overlap_hold_up_only_checks_and_are_not_listed() {
     let mut range = Range::new();
-    range.table = LockTable::new(usize::MAX, false).starting_at("m".into());
+    range.table = LockTable::new(usize::MAX, false).of_range(from_m());
     let version = [KeyRange::point("a".into())];
     let check = CommitKeys {
         reads: &version,
@@ -492,7 +493,7 @@ fn mirrors_of_locks_overlap_hold_up_only_checks_and_are_not_listed() {
     assert_eq!(range.table.locked_key(&check), Some("a".into()));
     assert!(range.may_write(None, "a"));
 
-    let mut successor = LockTable::new(usize::MAX, false).starting_at("m".into());
+    let mut successor = LockTable::new(usize::MAX, false).of_range(from_m());
     for request in range.table.hand_over() {
         successor.apply(&request, |_| Timestamp::ZERO);
     }
@@ -583,4 +584,9 @@ fn a_full_range_keeps_the_grant_with_which_it_warns() {
     assert!(keeps(2, 3));
     assert!((3..60).all(|session| !keeps(session, 100)));
     assert!(range.table.size_bytes() < 10 * LIMIT);
+}
+
+fn from_m() -> meridian_types::KeySet {
+    let (start, end) = ("m".into(), None);
+    KeyRange { start, end }.into()
 }

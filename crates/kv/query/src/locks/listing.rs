@@ -1,11 +1,12 @@
 //! Lists the locks of all ranges, and searches the waits among them for deadlocks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_protocol::events;
+use meridian_protocol::locks::is_version_key;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{ListLocksRequest, ListLocksResponse, LockEntry, LockRequest};
@@ -50,7 +51,7 @@ impl Processor {
             let ranges = map.entries.iter();
             let calls = ranges.map(|range| self.ask_to_list(range.stream, request, deadline));
             match join_all(calls).await.into_iter().collect::<Result<Vec<_>, _>>() {
-                Ok(parts) => break parts.into_iter().flatten().collect(),
+                Ok(parts) => break joined(parts.into_iter().flatten()),
                 Err(failed) => failed.pause(&mut backoff, deadline).await?,
             }
         };
@@ -112,7 +113,11 @@ impl Processor {
         let (keys, map) = (deadlock::contested_keys(waits), self.owners.map());
         let streams: BTreeSet<StreamId> = keys
             .iter()
-            .filter_map(|key| Some(map.lookup(&Key::from(*key))?.stream))
+            .flat_map(|key| {
+                let key = Key::from(*key);
+                let ranges = map.lookup(&key).into_iter().chain(map.mirrors_of(&key));
+                Vec::from_iter(ranges.map(|entry| entry.stream))
+            })
             .collect();
         let (request, deadline) = (ListLocksRequest::default(), Instant::now() + LISTING_TIMEOUT);
         let calls = streams
@@ -166,6 +171,66 @@ impl Processor {
                 ..wait
             })
         };
-        parts.into_iter().flat_map(as_of_now).collect()
+        joined(parts.into_iter().flat_map(as_of_now))
+    }
+}
+
+/// R36: names a table lock once, even if it is held or awaited at several ranges.
+fn joined(entries: impl Iterator<Item = LockEntry>) -> Vec<LockEntry> {
+    let (mut all, mut positions) = (Vec::<LockEntry>::new(), BTreeMap::new());
+    for entry in entries {
+        let on_table = entry.lock.as_ref().filter(|lock| is_version_key(&lock.key));
+        let known = on_table.zip(entry.locker).and_then(|(lock, locker)| {
+            let name = (
+                lock.key.clone(),
+                lock.mode,
+                locker.session,
+                locker.scope,
+                entry.is_waiting,
+            );
+            let position = *positions.entry(name).or_insert(all.len());
+            all.get_mut(position)
+        });
+        let Some(known) = known else {
+            all.push(entry);
+            continue;
+        };
+        known.waited_ms = known.waited_ms.max(entry.waited_ms);
+        for (sessions, more) in [
+            (&mut known.blocked_by, entry.blocked_by),
+            (&mut known.waits_for, entry.waits_for),
+        ] {
+            sessions.extend(more);
+            sessions.sort_unstable();
+            sessions.dedup();
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_rpc::v1::{Lock, Locker};
+
+    use super::*;
+
+    #[test]
+    fn the_waits_of_one_request_at_several_mirrors_are_one_entry() {
+        let wait = |session, waited_ms, sessions: &[u64]| LockEntry {
+            lock: Some(Lock {
+                key: b"\xffSt\0\0\x40\0"[..].into(),
+                mode: 8,
+            }),
+            locker: Some(Locker { session, scope: 1 }),
+            is_waiting: true,
+            waited_ms,
+            blocked_by: sessions.to_vec(),
+            waits_for: sessions.to_vec(),
+        };
+        let listed = [wait(1, 5, &[4]), wait(2, 1, &[1]), wait(1, 7, &[3, 4])];
+        assert_eq!(
+            joined(listed.into_iter()),
+            [wait(1, 7, &[3, 4]), wait(2, 1, &[1])]
+        );
     }
 }

@@ -70,10 +70,7 @@ impl Processor {
             .owners
             .known(stream)
             .filter(|_| !self.config.await_far_owners)?;
-        let is_far = match self.owners.map().members.nodes.get(&owner.node) {
-            Some(member) => member.region != self.env.region,
-            None => self.config.far_adjudicators.contains(&owner.node),
-        };
+        let is_far = self.places(&self.owners.map()).is_far(&owner.node);
         is_far.then_some(owner)
     }
 

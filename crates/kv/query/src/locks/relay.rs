@@ -4,9 +4,9 @@ use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::{RelayedLockRequest, decision};
 use meridian_rpc::locks::MAX_RELAYED;
 use meridian_rpc::v1::{LockRequest, LockResponse};
-use meridian_types::RangeMap;
 
 use super::owner::{Failed, unexpected};
+use super::places::Places;
 use super::request::{self, Step};
 use super::{Limits, renewal};
 use crate::processor::Processor;
@@ -16,13 +16,13 @@ impl Processor {
     /// because any of these steps may be granted last. `None`: this node sends them.
     pub(super) fn relayed(
         &self,
-        map: &RangeMap,
+        places: Places<'_>,
         request: &LockRequest,
         step: &Step,
         watches: &[Step],
         concurrent: usize,
     ) -> Option<Vec<RelayedLockRequest>> {
-        let later = request::with_copies(map, request, &step.positions, watches.to_vec());
+        let later = request::with_copies(places, request, &step.positions, watches.to_vec());
         if later.is_empty() {
             return Some(Vec::new());
         }

@@ -1,15 +1,15 @@
 //! Checks a request for locks, and splits it by range.
 
 use meridian_access::Rights;
+use meridian_protocol::locks::Reach;
 use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{KeySpan, Lock, LockRequest};
-use meridian_types::{
-    Key, KeyRange, LockMode, LockerId, Mirror, RangeMap, StreamId, TableKey, is_table_key, limits,
-};
+use meridian_types::{Key, KeyRange, LockMode, LockerId, Mirror, StreamId, TableKey, is_table_key, limits};
 
+use super::places::Places;
 use crate::buffer::{check_bound, check_key};
 
 /// Whether a request with this action joins wait queues.
@@ -108,7 +108,8 @@ impl Step {
 
 /// Splits the locks by range. If their order matters, a step has only neighbours. Otherwise there
 /// is one per range, in the order of the keys, so that such requests do not deadlock each other.
-pub(super) fn steps(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>> {
+/// A lock that mirrors must grant first begins a step.
+pub(super) fn steps(places: Places<'_>, request: &LockRequest) -> KvResult<Vec<Step>> {
     let mut locks: Vec<_> = (0..).zip(&request.locks).collect();
     if matches!(
         request.action(),
@@ -118,10 +119,13 @@ pub(super) fn steps(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>
     }
     let mut steps: Vec<Step> = Vec::new();
     for (position, lock) in locks {
-        let key = Key(lock.key.clone());
-        let no_range = || KvError::unavailable(format!("no range holds key {}", ShortKey(&key)));
-        let stream = map.lookup(&key).ok_or_else(no_range)?.stream;
-        match steps.last_mut().filter(|step| step.stream == stream) {
+        let no_range = || {
+            let key = Key(lock.key.clone());
+            KvError::unavailable(format!("no range holds key {}", ShortKey(&key)))
+        };
+        let stream = places.grantor(lock).ok_or_else(no_range)?;
+        let joins = |step: &&mut Step| step.stream == stream && places.earlier_grantors(lock).is_empty();
+        match steps.last_mut().filter(joins) {
             Some(step) => step.positions.push(position),
             None => steps.push(Step {
                 positions: vec![position],
@@ -147,43 +151,50 @@ pub(super) fn by_range(mut steps: Vec<Step>) -> Vec<Step> {
 
 /// The steps of a renewal or release, which concern the mirrors too. A bulk locker that names no
 /// lock means all that it has at the owners of the watched keys (R23d).
-pub(super) fn with_mirrors(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>> {
+pub(super) fn with_mirrors(places: Places<'_>, request: &LockRequest) -> KvResult<Vec<Step>> {
     if request.locks.is_empty() && is_bulk(request) {
-        return Ok(watch(map, request, &mut []));
+        return Ok(watch(places, request, &mut []));
     }
-    let mut all = steps(map, request)?;
-    let copies: Vec<Step> = all
+    let mut all = steps(places, request)?;
+    let is_release = request.action() == Action::Release;
+    let further = |lock: &Lock| match places.reach(lock) {
+        Reach::Copied | Reach::All => places.mirrors(lock),
+        // It may be left from an older map. Where the locker has nothing else, its lease ends it.
+        Reach::Any if is_release => {
+            let mut others = places.other_grantors(lock);
+            others.retain(|stream| all.iter().any(|step| step.stream == *stream));
+            others
+        }
+        Reach::Any | Reach::Owner => Vec::new(),
+    };
+    let further = add_each(Vec::new(), (0..).zip(&request.locks), further);
+    all.extend(further);
+    Ok(by_range(all))
+}
+
+/// The locks at these positions.
+pub(super) fn locks_at<'a>(
+    request: &'a LockRequest,
+    positions: &'a [u32],
+) -> impl Iterator<Item = (u32, &'a Lock)> {
+    positions
         .iter()
-        .flat_map(|step| mirrors(map, request, &step.positions))
-        .collect();
-    all.extend(copies);
-    Ok(all)
+        .filter_map(|at| Some((*at, request.locks.get(*at as usize)?)))
 }
 
-/// R36: the ranges that mirror those of these locks that hold up checks, each with its locks.
-pub(super) fn mirrors(map: &RangeMap, request: &LockRequest, positions: &[u32]) -> Vec<Step> {
-    with_copies(map, request, positions, Vec::new())
-}
-
-/// Adds those [`mirrors`] to steps that have no locks, so that each range still gets one call.
-pub(super) fn with_copies(
-    map: &RangeMap,
-    request: &LockRequest,
-    positions: &[u32],
+/// Adds each lock to the steps of its `ranges`, so that each range gets one call.
+fn add_each<'a>(
     mut steps: Vec<Step>,
+    locks: impl Iterator<Item = (u32, &'a Lock)>,
+    ranges: impl Fn(&Lock) -> Vec<StreamId>,
 ) -> Vec<Step> {
-    let is_strong = |lock: &&Lock| LockMode::from_wire(lock.mode).is_some_and(LockMode::excludes_checks);
-    for position in positions {
-        let Some(lock) = request.locks.get(*position as usize).filter(is_strong) else {
-            continue;
-        };
-        let key = Key(lock.key.clone());
-        for entry in map.mirrors_of(&key) {
-            match steps.iter_mut().find(|step| step.stream == entry.stream) {
-                Some(step) => step.positions.push(*position),
+    for (position, lock) in locks {
+        for stream in ranges(lock) {
+            match steps.iter_mut().find(|step| step.stream == stream) {
+                Some(step) => step.positions.push(position),
                 None => steps.push(Step {
-                    positions: vec![*position],
-                    ..Step::new(entry.stream)
+                    positions: vec![position],
+                    ..Step::new(stream)
                 }),
             }
         }
@@ -191,12 +202,71 @@ pub(super) fn with_copies(
     steps
 }
 
+/// The steps that bring the locks at these positions to their `ranges`.
+pub(super) fn at_each(
+    request: &LockRequest,
+    positions: &[u32],
+    ranges: impl Fn(&Lock) -> Vec<StreamId>,
+) -> Vec<Step> {
+    add_each(Vec::new(), locks_at(request, positions), ranges)
+}
+
+/// R36: the mirrors that must grant strong table locks, each with these.
+pub(super) fn at_earlier_grantors(places: Places<'_>, request: &LockRequest) -> Vec<Step> {
+    add_each(Vec::new(), (0..).zip(&request.locks), |lock| {
+        places.earlier_grantors(lock)
+    })
+}
+
+/// The position of such a lock, if the step has one.
+pub(super) fn leading_strong(places: Places<'_>, request: &LockRequest, step: &Step) -> Option<u32> {
+    let (position, lock) = locks_at(request, &step.positions).next()?;
+    (!places.earlier_grantors(lock).is_empty()).then_some(position)
+}
+
+/// `granted` names a lock once for each range that has granted it. Leaves the complete locks, in
+/// order, and returns the others.
+pub(super) fn keep_complete(places: Places<'_>, request: &LockRequest, granted: &mut Vec<u32>) -> Vec<u32> {
+    granted.sort_unstable();
+    let (mut complete, mut partial) = (Vec::with_capacity(granted.len()), Vec::new());
+    for grants in granted.chunk_by(u32::eq) {
+        for (position, lock) in locks_at(request, &grants[..1]) {
+            match grants.len() > places.earlier_grantors(lock).len() {
+                true => complete.push(position),
+                false => partial.push(position),
+            }
+        }
+    }
+    *granted = complete;
+    partial
+}
+
+/// R36: the ranges that get copies of these locks after their grant, each with its locks.
+pub(super) fn mirrors(places: Places<'_>, request: &LockRequest, positions: &[u32]) -> Vec<Step> {
+    with_copies(places, request, positions, Vec::new())
+}
+
+/// Adds those [`mirrors`] to steps that have no locks, so that each range still gets one call.
+pub(super) fn with_copies(
+    places: Places<'_>,
+    request: &LockRequest,
+    positions: &[u32],
+    steps: Vec<Step>,
+) -> Vec<Step> {
+    add_each(steps, locks_at(request, positions), |lock| {
+        match places.reach(lock) {
+            Reach::Copied => places.mirrors(lock),
+            Reach::Owner | Reach::Any | Reach::All => Vec::new(),
+        }
+    })
+}
+
 /// Splits the watched keys by range. They count only once all locks are granted, so the last step
 /// gets those that its range holds or mirrors, and the returned steps follow it.
-pub(super) fn watch(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -> Vec<Step> {
+pub(super) fn watch(places: Places<'_>, request: &LockRequest, steps: &mut [Step]) -> Vec<Step> {
     let mut later: Vec<Step> = Vec::new();
-    let last = steps.last().and_then(|step| map.by_stream(step.stream));
-    let mirror = last.and_then(|entry| map.mirror(entry));
+    let last = steps.last().and_then(|step| places.map.by_stream(step.stream));
+    let mirror = last.and_then(|entry| places.map.mirror(entry));
     for span in &request.watched {
         let range = KeyRange::from(span.clone());
         if let Some(step) = steps.last_mut()
@@ -205,33 +275,44 @@ pub(super) fn watch(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -
             step.watched.push(span.clone());
             continue;
         }
-        for entry in map.overlapping(&range) {
-            let Some(part) = entry.keys.intersection(&range).map(KeySpan::from) else {
+        let is_at_last = last.is_some_and(|entry| entry.set.includes(&range));
+        if let Some(entry) = places.near_mirror(&range).filter(|_| !is_at_last) {
+            add_watch(&mut later, entry.stream, span.clone());
+            continue;
+        }
+        for entry in places.map.overlapping(&range) {
+            let Some(part) = entry.set.clip(&range).map(KeySpan::from) else {
                 continue;
             };
-            let mut known = steps.last_mut().into_iter().chain(&mut later);
-            match known.find(|step| step.stream == entry.stream) {
+            match steps.last_mut().filter(|step| step.stream == entry.stream) {
                 Some(step) => step.watched.push(part),
-                None => later.push(Step {
-                    watched: vec![part],
-                    ..Step::new(entry.stream)
-                }),
+                None => add_watch(&mut later, entry.stream, part),
             }
         }
     }
     later
 }
 
+fn add_watch(steps: &mut Vec<Step>, stream: StreamId, span: KeySpan) {
+    match steps.iter_mut().find(|step| step.stream == stream) {
+        Some(step) => step.watched.push(span),
+        None => steps.push(Step {
+            watched: vec![span],
+            ..Step::new(stream)
+        }),
+    }
+}
+
 /// The same for concurrent steps, none of which is the last. They get only the watched keys of SQL
 /// that concern their own locks: a span around a lock, and the fence and markers of their rows.
-pub(super) fn watch_concurrently(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -> Vec<Step> {
+pub(super) fn watch_concurrently(places: Places<'_>, request: &LockRequest, steps: &mut [Step]) -> Vec<Step> {
     let mut later = LockRequest::default();
     for span in &request.watched {
         let range = KeyRange::from(span.clone());
         let control = TableKey::parse(&span.start).filter(|key| key.is_control() && !key.rest.is_empty());
         let (mut is_watched, mut has_gap) = (false, false);
         for step in steps.iter_mut().filter(|_| is_table_key(&span.start)) {
-            let Some(known) = map.known_keys(step.stream) else {
+            let Some(known) = places.map.known_keys(step.stream) else {
                 continue;
             };
             let mut locks = step
@@ -251,12 +332,22 @@ pub(super) fn watch_concurrently(map: &RangeMap, request: &LockRequest, steps: &
             later.watched.push(span.clone());
         }
     }
-    watch(map, &later, &mut [])
+    watch(places, &later, &mut [])
 }
 
 #[cfg(test)]
 mod tests {
+    use meridian_types::RangeMap;
+
     use super::*;
+
+    fn places(map: &RangeMap) -> Places<'_> {
+        Places {
+            map,
+            region: "",
+            far_nodes: &[],
+        }
+    }
 
     fn map() -> RangeMap {
         RangeMap::divided(["g", "p"].map(Key::from), |_| Vec::new())
@@ -277,7 +368,7 @@ mod tests {
     #[test]
     fn locks_keep_their_order_unless_they_are_taken_together() {
         let split = |action| -> Vec<_> {
-            let steps = steps(&map(), &request(action)).unwrap().into_iter();
+            let steps = steps(places(&map()), &request(action)).unwrap().into_iter();
             steps.map(|step| (step.stream.0, step.positions)).collect()
         };
         let in_order = [(3, vec![0]), (1, vec![1, 2]), (3, vec![3])];
@@ -294,8 +385,8 @@ mod tests {
         };
         let mut request = request(Action::WaitBriefly);
         request.watched = vec![span("c", "")];
-        let mut steps = steps(&map(), &request).unwrap();
-        let later = watch(&map(), &request, &mut steps);
+        let mut steps = steps(places(&map()), &request).unwrap();
+        let later = watch(places(&map()), &request, &mut steps);
         let watched = |steps: Vec<Step>| -> Vec<_> { steps.into_iter().map(|step| step.watched).collect() };
         assert_eq!(watched(steps), [vec![], vec![], vec![span("p", "")]]);
         assert_eq!(watched(later), [[span("c", "g")], [span("g", "p")]]);

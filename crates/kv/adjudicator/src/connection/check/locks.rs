@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_protocol::locks::LockAction;
+use meridian_protocol::locks::{LockAction, Reach};
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::{RangeLockRequest, Refused};
 use meridian_types::{KeyRange, LOCK_LEASE, StreamId, limits};
@@ -54,13 +54,14 @@ pub(in crate::connection) fn check_locks(
         return Err(invalid("only a handover carries packed locks"));
     }
     let mut bytes = KEY_OVERHEAD_BYTES;
-    // R36: only the key's own owner has a queue.
-    let may_be_mirror = !matches!(request.action, LockAction::Take(_));
     for lock in &request.locks {
         if matches!(request.action, LockAction::Take(_)) {
             check_key(&lock.key.0, map.cluster_version)?;
         }
         let key = lock.key.as_ref();
+        // R36: a mirror has queues only for table locks.
+        let may_be_mirror = !matches!(request.action, LockAction::Take(_))
+            || matches!(Reach::of(key, lock.mode), Reach::Any | Reach::All);
         if !(known.own.contains(key) || may_be_mirror && known.mirrors(key)) {
             return Err(invalid(format!(
                 "a locked key is not in the range of stream {stream}"

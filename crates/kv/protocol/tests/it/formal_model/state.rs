@@ -157,7 +157,7 @@ impl AttemptId {
         let OwnerId(range, epoch) = self.home;
         Attempt {
             txn: TxnId(uuid::Uuid::from_u128(self.original as u128 + 1)),
-            number: u32::try_from(self.txn).unwrap(),
+            number: u32::try_from(self.txn).expect("few transactions"),
             home: range.stream(),
             home_epoch: Epoch(epoch as u64),
         }
@@ -166,7 +166,7 @@ impl AttemptId {
 
 /// What a transaction has computed from its snapshot. Only its identity matters.
 pub fn own_number(txn: usize) -> i64 {
-    100 * (i64::try_from(txn).unwrap() + 1)
+    100 * (i64::try_from(txn).expect("few transactions") + 1)
 }
 
 impl Committed {

@@ -16,8 +16,8 @@ pub enum Reach {
     Copied,
     /// A weak table lock: the owner or any one mirror.
     Any,
-    /// A strong table lock: each mirror grants it, and then the owner. SHARE UPDATE EXCLUSIVE counts
-    /// as one, because it lets its holder write the key beside weak locks (R24).
+    /// A strong table lock: each mirror grants it, and then the owner. SHARE UPDATE EXCLUSIVE
+    /// counts as one, because it lets its holder write the key beside weak locks (R24).
     All,
 }
 

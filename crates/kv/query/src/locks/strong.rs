@@ -5,8 +5,8 @@
 //! strong  the first mirror ──> the other mirrors at once ──> the key's owner
 //! ```
 //! The first mirror orders strong locks, so two of them never divide the others between them. The
-//! owner comes last, so a lock that it lists is complete, and a commit that it checks is not held up
-//! by a request that still waits for the committer.
+//! owner comes last, so a lock that it lists is complete, and a commit that it checks is not held
+//! up by a request that still waits for the committer.
 
 use futures::future::join_all;
 use meridian_rpc::v1::lock_request::Action;

@@ -1,4 +1,4 @@
-//! Makes one checkpoint of several that each hold a part of the keys, after a merge of shards (R34).
+//! Makes one checkpoint of several that each hold a part of the keys, after shards merge (R34).
 //!
 //! ```text
 //! keys a..m   checkpoint ──────────┤ entries from the journal ┤

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use meridian_types::Key;
+
 use super::{Log, Violation};
+use crate::workload::DIVIDED;
 
 const NAME: &str = "the balancer overrules no operator";
 
@@ -15,21 +18,28 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
         if before.balance.log == after.balance.log {
             continue;
         }
+        let is_operators = after
+            .balance
+            .log
+            .last()
+            .is_some_and(|(_, reason)| reason == DIVIDED);
         for range in &before.entries {
             let reshape = after
                 .pending_of(range.stream)
                 .filter(|_| before.pending_of(range.stream).is_none());
-            let starts: Vec<_> = reshape
-                .iter()
-                .flat_map(|it| &it.targets)
-                .map(|target| &target.keys.start)
-                .collect();
-            own_borders.extend(starts.iter().skip(1).copied());
+            let targets = reshape.iter().flat_map(|reshape| &reshape.targets);
+            let starts: Vec<_> = targets.map(|target| &target.keys.start).collect();
+            let is_new = |start: &&&Key| before.entries.iter().all(|old| old.keys.start != ***start);
+            own_borders.extend(starts.iter().filter(is_new).copied());
+            if is_operators {
+                continue;
+            }
             let is_changed = reshape.is_some() || after.by_stream(range.stream) != Some(range);
-            let loses_border = reshape.is_some() && !starts.contains(&&range.keys.start);
+            let is_merged = starts.len() == 1 && reshape.is_some_and(|reshape| reshape.sources.len() > 1);
+            let loses_border = is_merged && !starts.contains(&&range.keys.start);
             let what = if is_changed && before.balance.pinned.contains(&range.id) {
                 "changes the pinned range"
-            } else if loses_border && !own_borders.remove(&range.keys.start) {
+            } else if loses_border && !own_borders.contains(&range.keys.start) {
                 "removes an operator's border before"
             } else {
                 continue;

@@ -1,16 +1,17 @@
-//! The operator: moves, splits, merges and pins ranges, and drains regions, while clients run and
-//! faults are injected.
+//! The operator: moves, splits, divides, merges and pins ranges, and drains regions, while clients
+//! run and faults are injected.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_client::proto::RangeMove;
-use meridian_client::{Client, KvError, RangeChange};
-use meridian_types::RangeMap;
+use meridian_client::{Client, KvError, RangeChange, ScanOptions};
+use meridian_types::{Key, KeyRange, RangeMap, TABLES_PREFIX};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+use super::divisions::Divider;
 use super::{Control, Phase};
 use crate::cluster::Shared;
 use crate::plan::{RangeChanges, Ranges, Region, TableSplits};
@@ -29,9 +30,10 @@ pub async fn run(client: &Client, control: &Control, shared: &Shared, changes: &
     let mut rng = StdRng::seed_from_u64(derive(shared.plan.seed, OPERATOR));
     let mut drained = BTreeSet::new();
     control.reached(Phase::Chaos).await;
+    let mut divider = Divider::new(client, shared);
     let splits = shared.plan.sql.as_ref().map(|sql| sql.splits);
     if splits == Some(TableSplits::BeforeWork) {
-        return split_tables(client, control, shared, &mut rng).await;
+        return split_tables(client, control, shared, &mut rng, divider).await;
     }
     loop {
         tokio::time::sleep(changes.every.mul_f64(rng.random_range(0.0..2.0))).await;
@@ -53,6 +55,11 @@ pub async fn run(client: &Client, control: &Control, shared: &Shared, changes: &
             };
             *at = key.0;
         }
+        if let (RangeChange::Split(at), Some(divider)) = (&change, &mut divider)
+            && divider.replaces_split(&Key(at.clone()), &changes.keys).await
+        {
+            continue;
+        }
         tracing::info!(kind, ?change, version = map.version, "requests a range change");
         if let RangeChange::Drain(region) = &change {
             drained.insert(region.clone());
@@ -73,7 +80,13 @@ pub async fn run(client: &Client, control: &Control, shared: &Shared, changes: &
 }
 
 /// Splits some tables as soon as they exist, and returns when that is complete.
-async fn split_tables(client: &Client, control: &Control, shared: &Shared, rng: &mut StdRng) {
+async fn split_tables(
+    client: &Client,
+    control: &Control,
+    shared: &Shared,
+    rng: &mut StdRng,
+    mut divider: Option<Divider<'_>>,
+) {
     let mut left = FIRST_SPLITS;
     while left > 0 && control.phase.get() == Phase::Chaos {
         tokio::time::sleep(PAUSE / 10).await;
@@ -81,6 +94,18 @@ async fn split_tables(client: &Client, control: &Control, shared: &Shared, rng: 
             continue;
         };
         left -= 1;
+        if let Some(divider) = &mut divider
+            && divider.replaces_split(&key, &[]).await
+        {
+            tokio::time::sleep(PAUSE).await;
+            while !shared.newest_map().reshaping.pending.is_empty() {
+                tokio::time::sleep(PAUSE / 10).await;
+            }
+            // The scan gives the new ranges their owners.
+            let tables = KeyRange::prefix(TABLES_PREFIX.into());
+            let _ = client.scan(tables, ScanOptions::default().keys_only()).await;
+            continue;
+        }
         if client
             .change_ranges(RangeChange::Split(key.0.clone()))
             .await

@@ -126,8 +126,8 @@ async fn a_mirror_gets_its_copy_and_its_watched_keys_in_one_call_after_the_grant
     let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
     cluster.map.send_modify(|map| {
         let map = Arc::make_mut(map);
-        map.entries[0].keys.end = Some(row("m"));
-        map.entries[1].keys.start = row("m");
+        let candidates = |index: usize| map.entries[index].candidates.clone();
+        map.entries = meridian_types::RangeMap::divided([row("m")], candidates).entries;
         map.reshaping.mirroring.insert(StreamId(2));
     });
     let mut session = Session::open(cluster.client()).await;

@@ -99,21 +99,21 @@ async fn is_complete(client: &Client, change: &RangeChange, nodes: &[NodeStatus]
                 );
             };
             Ok(view.node.node == *node
-                && (view.range.role == "owner" || stays_unused(client, view.range).await))
+                && (view.range.role == "owner" || stays_unused(client, view.range, nodes).await))
         }
         _ => Ok(true),
     }
 }
 
 /// A range gets an owner when it is used, so this reads it. Returns true if the user may not.
-async fn stays_unused(client: &Client, range: &OwnedRangeStatus) -> bool {
+async fn stays_unused(client: &Client, range: &OwnedRangeStatus, nodes: &[NodeStatus]) -> bool {
     let key = if range.start.is_empty() {
         Key::from_static(&[0])
     } else {
         Key(range.start.clone())
     };
     client
-        .get(key)
+        .get(ranges::in_stripe(&key.0, range, nodes))
         .await
         .is_err_and(|error| Failure::from(error).code == Code::Failed)
 }

@@ -298,6 +298,8 @@ fn range_from_wire(range: MapRange) -> RangeMapEntry {
 
 #[cfg(test)]
 mod tests {
+    use meridian_types::Destination;
+
     use super::*;
 
     #[test]
@@ -335,6 +337,38 @@ mod tests {
         assert!(MapRecord::decode(encode(&raised)).is_err());
         assert_eq!(decode(&encode(&raised)), Ok(raised.clone()));
         assert_eq!(decode(include_bytes!("../fixtures/2.map")), Ok(raised));
+    }
+
+    /// Has a striped range, a retired one with two spans, and a pin.
+    fn scattered() -> RangeMap {
+        let span = |start: &str, end: &str| KeyRange::new(start.into(), end.into());
+        let mut map = RangeMap::single(vec!["a".into(), "b".into()]);
+        map.cluster_version = ClusterVersion::KEY_SETS;
+        let (keys, stripes) = (span("b", "c"), Stripes(0xf0));
+        let parts = [
+            KeySet::from_iter([span("b", "d"), span("x", "y")]),
+            KeySet::from_iter([Span { keys, stripes }]),
+        ];
+        for keys in parts {
+            let source = map.lookup(&"bd".into()).unwrap().clone();
+            map = map
+                .divide(source.id, &keys, &Destination::Node("b".into()))
+                .unwrap();
+            map = map.sealed(source.stream, StreamEnd::default()).unwrap();
+        }
+        let pins = BTreeMap::from([("south".to_owned(), span("x", "y").into())]);
+        map.with_regions(&KeySet::all(), &pins).unwrap()
+    }
+
+    #[test]
+    fn a_map_with_sets_of_keys_stays_as_released() {
+        let mut map = scattered();
+        assert_eq!(decode(include_bytes!("../fixtures/20.map")).as_ref(), Ok(&map));
+        assert_eq!(decode(&encode(&map)).as_ref(), Ok(&map));
+        let owners = ["b\x04", "b\x44\0", "b\x03", "c\x04"].map(|key| map.lookup(&key.into()).unwrap().id.0);
+        assert_eq!(owners, [5, 5, 4, 4]);
+        map.entries[2].set = map.entries[2].keys.clone().into();
+        assert!(decode(&encode(&map)).is_err(), "two ranges have a stripe");
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl Span {
                 .end
                 .iter()
                 .chain(&keys.end)
-                .any(|end| follows(end, start))
+                .any(|end| follows(&end.0, start))
         };
         self.keys.overlaps(keys)
             && (self.stripes.contains(start) || !is_single() && !is_broken(Rule::StripedSpans))
@@ -75,8 +75,8 @@ impl Span {
 }
 
 /// Whether no key lies between the two.
-fn follows(next: &Key, key: &[u8]) -> bool {
-    next.0.split_last() == Some((&0, key))
+pub(crate) fn follows(next: &[u8], key: &[u8]) -> bool {
+    next.split_last() == Some((&0, key))
 }
 
 /// A set of keys. Equal sets have equal spans, and a clone shares them.
@@ -166,7 +166,7 @@ impl KeySet {
     /// Whether it has all of these keys.
     pub fn includes(&self, keys: &KeyRange) -> bool {
         let start = keys.start.as_ref();
-        let is_single = keys.end.as_ref().is_some_and(|end| follows(end, start));
+        let is_single = keys.end.as_ref().is_some_and(|end| follows(&end.0, start));
         let has_all = |span: &Span| span.stripes == Stripes::ALL || is_single && span.stripes.contains(start);
         let span = self.spans_from(start).first();
         keys.is_empty() || span.is_some_and(|span| span.keys.includes(keys) && has_all(span))

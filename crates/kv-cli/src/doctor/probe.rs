@@ -54,9 +54,12 @@ pub async fn probe(client: &Client, nodes: &[NodeStatus]) -> Vec<Finding> {
     if ranges.is_empty() {
         ranges.push(&all);
     }
-    let probes = ranges
-        .into_iter()
-        .filter_map(|range| Some((shown(range), unused_key(range)?)));
+    let probes = ranges.into_iter().filter_map(|range| {
+        Some((
+            shown(range),
+            ranges::in_stripe(&unused_key(range)?.0, range, nodes).into(),
+        ))
+    });
     let probes = probes.map(|(range, key)| probe_one(client, range, key, end));
     let probed: Vec<Probed> = stream::iter(probes)
         .buffer_unordered(MAX_CONCURRENT)

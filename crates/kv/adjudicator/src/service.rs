@@ -25,7 +25,7 @@ use meridian_rpc::internal::{
 };
 use meridian_rpc::v1::{OwnedRangeStatus, ServiceStatus};
 use meridian_rpc::{Service, convert, direct, meta};
-use meridian_types::{Attempt, CommitToken, Lsn, NodeName, RangeId, StreamId, Timestamp, limits};
+use meridian_types::{Attempt, CommitToken, Lsn, NodeName, RangeId, StreamId, Stripes, Timestamp, limits};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -395,13 +395,19 @@ impl Service for AdjudicatorService {
                     .sum(),
             ),
         ];
+        let stripes = map.entries.iter().filter_map(|range| {
+            let stripes = range.set.spans().first()?.stripes;
+            let byte = (1..=u8::MAX).find(|byte| stripes != Stripes::ALL && stripes.contains(&[*byte]))?;
+            Some((format!("{}{}", figure::STRIPE_OF, range.stream.0), byte.into()))
+        });
+        let figures = figures.into_iter().map(|(name, value)| (name.to_owned(), value));
         ServiceStatus {
             role: ROLE.to_owned(),
             state,
             ranges,
             balancer_log: meta::balancer_log(&map),
             round_trips_ns: self.ctx.round_trips.by_name(&self.ctx.journals),
-            figures: figures.map(|(name, value)| (name.to_owned(), value)).into(),
+            figures: figures.chain(stripes).collect(),
             ..ServiceStatus::default()
         }
     }

@@ -141,8 +141,8 @@ impl EarlierChecks {
             checks.entry(*since).or_default().keys.push(key.0.clone());
         }
         for (range, since) in self.ranges.iter().filter(|(_, since)| **since < start) {
-            let whole = || keys.includes(range).then(|| range.clone());
-            if let Some(part) = keys.own.clip(range).or_else(whole) {
+            let whole = keys.includes(range).then(|| range.clone());
+            if let Some(part) = whole.or_else(|| keys.own.clip(range)) {
                 checks.entry(*since).or_default().ranges.push(part.into());
             }
         }

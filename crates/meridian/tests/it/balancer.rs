@@ -1,6 +1,7 @@
 //! Ranges follow their load, and no client notices.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -9,6 +10,8 @@ use meridian::embedded::{Cluster, Delay, Options};
 use meridian_client::proto::OwnedRangeStatus;
 use meridian_client::{Client, RangeChange};
 use tokio::time::{sleep, timeout};
+
+use crate::pins::{connect, keys_of};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -125,5 +128,59 @@ async fn a_busy_range_spreads_over_the_adjudicators_of_its_region() {
         owners == ["adjudicator-a1", "adjudicator-a2"].into()
     };
     under_load(&cluster, &["a"], until(&client, is_spread)).await;
+    cluster.shutdown().await;
+}
+
+const SHOP: &str = "CREATE TABLE shop (id int PRIMARY KEY, sold int);
+    CREATE TABLE sale (shop int REFERENCES shop, id uuid DEFAULT gen_random_uuid(), item int, PRIMARY KEY (shop, id));
+    CREATE INDEX ON sale (shop, item);
+    INSERT INTO shop SELECT generate_series(1, 4), 0";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_region_gets_its_tenants_in_all_tables_and_indexes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options(dir.path(), u64::MAX).postgres((Ipv4Addr::LOCALHOST, 0).into());
+    options.settings.balance.interval_ms = 500;
+    let cluster = Cluster::start(options).await.unwrap();
+    let a = connect(&cluster, 0, "meridian").await;
+    let b = connect(&cluster, 1, "meridian").await;
+    a.batch_execute(SHOP).await.unwrap();
+    // The shops 1 and 3 are in region a.
+    let mut wanted = Vec::new();
+    for (table, index) in [("shop", 1_u32), ("sale", 1), ("sale", 2)] {
+        let table = keys_of(&a, b"", table).await.start.0;
+        for (shop, owner) in (0x12..).zip(["a1", "b1", "a1", "b1"]) {
+            let key = [&table[..], &index.to_be_bytes(), &[shop]].concat();
+            wanted.push((key, format!("adjudicator-{owner}")));
+        }
+    }
+    let map = cluster.range_map();
+    let is_divided = || {
+        let owner = |key: &[u8]| map.borrow().lookup_bytes(key).unwrap().candidates[0].0.clone();
+        wanted.iter().all(|(key, wanted)| owner(key) == *wanted)
+    };
+    let sell = async |client: &tokio_postgres::Client, first: u32| {
+        let mut sales = 0_u32;
+        // A few more follow the division.
+        let mut left = 10;
+        while left > 0 {
+            let shop = first + sales % 2 * 2;
+            let sale = format!(
+                "INSERT INTO sale (shop, item) VALUES ({shop}, {sales}); UPDATE shop SET sold = sold + 1 WHERE id = {shop}"
+            );
+            client.batch_execute(&sale).await.unwrap();
+            (sales, left) = (sales + 1, left - u32::from(is_divided()));
+        }
+        i64::from(sales)
+    };
+    let sold = timeout(PATIENCE, futures::future::join(sell(&a, 1), sell(&b, 2))).await;
+    let (in_a, in_b) = sold.unwrap_or_else(|_| panic!("{:#?}", map.borrow()));
+    assert_eq!(map.borrow().entries.len(), 2, "{:#?}", map.borrow());
+    let counts = "SELECT (SELECT sum(sold) FROM shop), (SELECT count(*) FROM sale),
+        (SELECT count(item) FROM sale WHERE shop IN (1, 2, 3, 4) AND item >= 0)";
+    for client in [a, b] {
+        let counts = client.query_one(counts, &[]).await.unwrap();
+        assert_eq!([0, 1, 2].map(|at| counts.get::<_, i64>(at)), [in_a + in_b; 3]);
+    }
     cluster.shutdown().await;
 }

@@ -21,7 +21,7 @@ async fn start(dir: &Path) -> Cluster {
     Cluster::start(options).await.unwrap()
 }
 
-async fn connect(cluster: &Cluster, node: usize, database: &str) -> Client {
+pub(crate) async fn connect(cluster: &Cluster, node: usize, database: &str) -> Client {
     let port = cluster.postgres_addresses()[node].1.port();
     let config = format!("host=127.0.0.1 port={port} user=me dbname={database}");
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
@@ -34,7 +34,7 @@ async fn text(client: &Client, query: &str) -> String {
 }
 
 /// The keys of a table in the database with this prefix.
-async fn keys_of(client: &Client, database: &[u8], table: &str) -> KeyRange {
+pub(crate) async fn keys_of(client: &Client, database: &[u8], table: &str) -> KeyRange {
     let query = format!("SELECT greatest(relfilenode, oid) FROM pg_class WHERE relname = '{table}'");
     let storage: u32 = client.query_one(&query, &[]).await.unwrap().get(0);
     let key = |id: u32| Key([TABLES_PREFIX, database, b"t", &id.to_be_bytes()].concat().into());

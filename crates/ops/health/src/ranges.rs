@@ -17,6 +17,13 @@ pub fn drained(nodes: &[NodeStatus]) -> BTreeSet<&str> {
     drained.map(|(node, _)| node.region.as_str()).collect()
 }
 
+/// Changes the end of a key near the start of a range, if that has only some stripes there (R42).
+pub fn in_stripe(key: &[u8], range: &OwnedRangeStatus, nodes: &[NodeStatus]) -> Vec<u8> {
+    let name = format!("{}{}", figure::STRIPE_OF, range.stream);
+    let byte = services(nodes).find_map(|(_, service)| u8::try_from(*service.figures.get(&name)?).ok());
+    key.iter().copied().chain(byte).collect()
+}
+
 /// The status of a range as one adjudicator reports it.
 pub struct View<'a> {
     /// The adjudicator.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::changes::{refused, unknown_range};
-use super::{ChangeRefused, Destination, RangeMap, Reshape};
+use super::{ChangeRefused, Destination, RangeMap, RangeMapEntry, Reshape};
 use crate::mutation::{Rule, is_broken};
 use crate::{Key, KeySet, NodeName, RangeId, Timestamp};
 
@@ -118,15 +118,21 @@ impl RangeMap {
     /// Passes pins on to the targets of a split or merge, and drops the border that a merge
     /// removes. The sources must still be in the map.
     pub(super) fn pass_on_balance(&mut self, done: &Reshape) {
+        for target in &done.targets {
+            let sources = done.sources.iter().filter_map(|stream| self.by_stream(*stream));
+            let merged = sources.filter(|_| done.targets.len() == 1);
+            let is_pinned = |source: &RangeMapEntry| self.balance.pinned.contains(&source.id);
+            if merged.chain(self.continued_by(done, target)).any(is_pinned) {
+                self.balance.pinned.insert(target.id);
+            }
+        }
         let Balance { pinned, borders, .. } = &mut self.balance;
         for source in self
             .entries
             .iter()
             .filter(|entry| done.sources.contains(&entry.stream))
         {
-            if pinned.remove(&source.id) {
-                pinned.extend(done.targets.iter().map(|target| target.id));
-            }
+            pinned.remove(&source.id);
             let others = self
                 .entries
                 .iter()

@@ -198,7 +198,7 @@ impl RangeMap {
             Destination::Range(id) => {
                 let other = find(*id)?;
                 let grown = (other.set.union(&part), other.candidates.clone());
-                self.reshaped(&[source, other], [rest, grown])
+                self.reshaped(&[other, source], [rest, grown])
             }
         }
     }
@@ -349,7 +349,18 @@ impl RangeMap {
             self.entries.push(target);
         }
         self.entries.sort_by(|a, b| a.keys.start.cmp(&b.keys.start));
-        self.forget_spans();
+        self.without_heirs()
+            .for_each(|retired| retired.widen(retired.keys.clone()));
+    }
+
+    /// The source whose pin and journal group a target gets: the first that it has whole, or else the
+    /// last. The sources must still be in the map.
+    pub(super) fn continued_by(&self, done: &Reshape, target: &RangeMapEntry) -> Option<&RangeMapEntry> {
+        let mut sources = done.sources.iter().filter_map(|stream| self.by_stream(*stream));
+        let whole = sources
+            .clone()
+            .find(|source| source.set.difference(&target.set).is_empty());
+        whole.or_else(|| sources.next_back())
     }
 
     /// The split or merge that ends the stream, if one is under way.
@@ -457,6 +468,69 @@ mod tests {
             "reported twice"
         );
         assert!(done.sealed(StreamId(2), end(9, 5)).is_err());
+    }
+
+    fn finished(mut map: RangeMap) -> RangeMap {
+        for source in map.reshaping.pending[0].sources.clone() {
+            map = map.sealed(source, end(1, 1)).unwrap();
+        }
+        assert!(map.is_whole());
+        map
+    }
+
+    fn spans(bounds: &[(&str, &str)]) -> KeySet {
+        let span = |(start, end): &(&str, &str)| KeyRange::new((*start).into(), (*end).into());
+        bounds.iter().map(span).collect()
+    }
+
+    #[test]
+    fn a_division_gives_keys_to_a_new_range_or_to_another_and_a_merge_undoes_it() {
+        let (mut map, to_c) = (map(), Destination::Node("c".into()));
+        let keys = spans(&[("b", "c"), ("e", "f"), ("x", "y")]);
+        assert!(map.divide(RangeId(1), &keys, &to_c).is_err(), "an older version");
+        map.cluster_version = ClusterVersion::KEY_SETS;
+        let map = finished(map.divide(RangeId(1), &keys, &to_c).unwrap());
+        assert_eq!(shape(&map), r#"r3@s3b"" r4@s4b"b" r2@s2b"m""#);
+        assert_eq!(map.entries[1].set, spans(&[("b", "c"), ("e", "f")]));
+        assert_eq!([0, 1].map(|at| &*map.entries[at].candidates[0].0), ["a", "c"]);
+        assert!(map.divide(RangeId(3), &keys, &to_c).is_err(), "it has none");
+
+        let (map, to_other) = (
+            map.with_pin(RangeId(4), true).unwrap(),
+            Destination::Range(RangeId(4)),
+        );
+        let map = finished(map.divide(RangeId(2), &keys, &to_other).unwrap());
+        let range = map.lookup(&"x".into()).unwrap();
+        assert_eq!((&range.set, &*range.candidates[0].0), (&keys, "c"));
+        assert_eq!(map.sources(range.stream).len(), 2);
+        assert_eq!(map.balance.pinned, [range.id].into());
+        assert_eq!(map.segments().len(), 8);
+
+        let map = finished(map.merge(&"b".into()).unwrap());
+        assert_eq!(map.entries[0].set, spans(&[("", "m"), ("x", "y")]));
+    }
+
+    #[test]
+    fn control_keys_are_not_striped_and_ranges_that_begin_alike_merge_together() {
+        let mut map = RangeMap::single(vec!["a".into()]);
+        map.cluster_version = ClusterVersion::KEY_SETS;
+        let (table, to) = (Key::from(b"\xffSt\0\0\x40\0"), Destination::Node("a".into()));
+        let striped = |keys: KeyRange, stripes| KeySet::from_iter([crate::Span { keys, stripes }]);
+        let whole = striped(KeyRange::prefix(table.clone()), Stripes(1));
+        assert!(map.divide(RangeId(1), &whole, &to).is_err());
+        let [_, indexes] = crate::TableKey::parse(table.as_ref()).unwrap().striped_keys();
+        for stripes in [Stripes(1), Stripes(2)] {
+            let keys = striped(indexes.clone(), stripes);
+            map = finished(map.divide(map.entries[0].id, &keys, &to).unwrap());
+        }
+        assert_eq!(
+            (map.overlapping(&indexes).count(), map.mirrors_of(&table).count()),
+            (3, 2)
+        );
+        assert_eq!(
+            finished(map.merge(&indexes.start).unwrap()).entries[0].set,
+            KeySet::all()
+        );
     }
 
     #[test]

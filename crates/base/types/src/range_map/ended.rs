@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::RangeMap;
+use super::{RangeMap, RetiredStream};
 use crate::{KeyRange, Lsn, NodeName, StreamId, Timestamp};
 
 impl RangeMap {
@@ -62,13 +62,15 @@ impl RangeMap {
         next
     }
 
-    /// The same map without the keys and candidates of retired streams. Any adjudicator may own
-    /// these then.
+    /// The same map without the candidates of retired streams, and the bounds of most. Any
+    /// adjudicator may own these then.
     #[must_use]
     pub fn compacted(&self) -> Self {
         let mut compacted = self.clone();
+        compacted
+            .without_heirs()
+            .for_each(|retired| retired.widen(KeyRange::all()));
         for retired in compacted.reshaping.retired.values_mut() {
-            retired.widen(KeyRange::all());
             retired.candidates.clear();
         }
         compacted
@@ -85,15 +87,13 @@ impl RangeMap {
         }
     }
 
-    /// Keeps only the bounds of the retired streams from which no live one inherits.
-    pub(super) fn forget_spans(&mut self) {
+    /// The retired streams from which no live one inherits. Only the exact keys of the others tell
+    /// their own locks from the copies that they mirrored.
+    pub(super) fn without_heirs(&mut self) -> impl Iterator<Item = &mut RetiredStream> {
         let origins = self.reshaping.origins.values();
         let sources: BTreeSet<StreamId> = origins.flat_map(|origin| &origin.after).map(|at| at.0).collect();
-        for (stream, retired) in &mut self.reshaping.retired {
-            if !sources.contains(stream) {
-                retired.widen(retired.keys.clone());
-            }
-        }
+        let retired = self.reshaping.retired.iter_mut();
+        retired.filter_map(move |(stream, retired)| (!sources.contains(stream)).then_some(retired))
     }
 
     /// Forgets the origins of retired streams: no owner needs them.
@@ -219,6 +219,8 @@ mod tests {
     fn a_compacted_map_still_finds_owners_for_streams_that_have_ended() {
         let map = changed(2, &[]).compacted();
         assert_eq!(map.candidates(StreamId(1)), map.candidates(map.entries[0].stream));
+        let is_whole = |stream| map.keys(StreamId(stream)) == Some(&KeyRange::all());
+        assert_eq!([2, 3, 5, 6].map(is_whole), [true, true, false, false]);
         let more = map
             .with_adjudicators(&vec![("c".into(), "r".to_owned())])
             .unwrap();

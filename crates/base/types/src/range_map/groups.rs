@@ -82,14 +82,15 @@ impl RangeMap {
         }
     }
 
-    /// New streams begin in the group of their first source, and move where it was to move.
+    /// New streams begin in the group of the source that they continue, and move where it was to move.
     pub(super) fn pass_on_group(&mut self, done: &Reshape) {
-        let Some(source) = done.sources.first().filter(|_| !self.journal.groups.is_empty()) else {
-            return;
-        };
-        let StreamGroup { group, moving_to } = self.journal.of(*source);
-        let moving_to = moving_to.filter(|to| *to != group);
         for target in &done.targets {
+            let source = self.continued_by(done, target);
+            let Some(source) = source.filter(|_| !self.journal.groups.is_empty()) else {
+                return;
+            };
+            let StreamGroup { group, moving_to } = self.journal.of(source.stream);
+            let moving_to = moving_to.filter(|to| *to != group);
             let born = StreamGroup { group, moving_to };
             self.journal.streams.insert(target.stream, born);
             if moving_to.is_some() {

@@ -6,9 +6,10 @@
 //! ```
 //! Every commit that writes a mirrored key has the mirroring ranges vote on it, so their owners
 //! know its writes as they know those of their own keys. A check of the key can then go to any of
-//! them. Only owners know mirrors: a key is stored, read and locked in its own range.
+//! them. Only owners know mirrors: a key is stored and read in its own range.
 
 use super::{FENCE, MARKERS, TableKey};
+use crate::key_set::follows;
 use crate::{Key, KeyRange, KeySet};
 
 /// The control keys that concern the rows of a range, but belong to others. A part of a range mirrors
@@ -111,7 +112,7 @@ impl<'a> SpanMirror<'a> {
         };
         let ends_within = |row: &[u8]| end <= self.start && self.rows.is_none_or(|(_, to)| row <= to);
         self.contains(start)
-            && (end.split_last() == Some((&0, start))
+            && (follows(end, start)
                 || self.marked(start).is_some() && self.marked(end).is_some_and(ends_within))
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
 
 use meridian_rpc::internal::LoadResponse;
-use meridian_types::{ClusterVersion, NodeName, RangeId, RangeMap, RangeMapEntry, Rebalance};
+use meridian_types::{ClusterVersion, Key, KeySet, NodeName, RangeId, RangeMap, Rebalance};
 
 use super::rules::{Cluster, Range, groups};
 use super::sample::Sample;
@@ -50,6 +50,8 @@ struct History {
 pub(super) struct Policy {
     config: Balance,
     round: u64,
+    /// The last round with a change for a pin.
+    pinned_in: u64,
     ranges: BTreeMap<RangeId, History>,
     samples: BTreeMap<RangeId, Sample>,
 }
@@ -59,6 +61,7 @@ impl Policy {
         Self {
             config,
             round: 0,
+            pinned_in: 0,
             ranges: BTreeMap::new(),
             samples: BTreeMap::new(),
         }
@@ -83,11 +86,20 @@ impl Policy {
         let cluster = Cluster::new(map, load, &samples, map.entries.len() < self.max_ranges(map));
         let due = cluster.and_then(|cluster| {
             self.remember(&cluster);
-            let for_pins = cluster.follow_pins();
+            let for_pins = self.follow_pins(&cluster);
             for_pins.or_else(|| self.config.enabled.then(|| self.follow_load(&cluster))?)
         });
         self.samples = samples;
         due
+    }
+
+    /// Whoever may truncate a pinned table can cause divisions, and each retires streams for ever. So
+    /// each stream beyond [`MAX_RETIRED`] adds a round to the pause between two.
+    fn follow_pins(&mut self, cluster: &Cluster<'_>) -> Option<Proposal> {
+        let pause = cluster.map.reshaping.retired.len().saturating_sub(MAX_RETIRED) as u64;
+        let proposal = (self.round > self.pinned_in + pause).then(|| cluster.follow_pins())??;
+        self.pinned_in = self.round;
+        Some(proposal)
     }
 
     /// The change that is due for the busiest range. Changes that follow the writers go first: they
@@ -104,7 +116,7 @@ impl Policy {
             let proposal = for_writers
                 .or_else(|| cluster.spread(range, busy))
                 .or_else(|| cluster.fill_groups(range, busy))
-                .or_else(|| self.merge(cluster, range))
+                .or_else(|| self.merge(map, range))
                 .filter(|proposal| match proposal.change {
                     Rebalance::Split(_) | Rebalance::Divide(..) => true,
                     Rebalance::Move(..) | Rebalance::Merge(_) => self.is_free(map, range.entry.id),
@@ -161,8 +173,8 @@ impl Policy {
         (self.round + 1 >= *since + CONFIRMING_ROUNDS).then_some(proposal)
     }
 
-    fn merge(&self, cluster: &Cluster<'_>, range: &Range<'_>) -> Option<Proposal> {
-        let (map, border) = (cluster.map, &range.entry.keys.start);
+    fn merge(&self, map: &RangeMap, range: &Range<'_>) -> Option<Proposal> {
+        let border = &range.entry.keys.start;
         if !map.balance.borders.contains(border) || map.reshaping.retired.len() >= MAX_RETIRED {
             return None;
         }
@@ -179,21 +191,32 @@ impl Policy {
         };
         let sources = map.merged_at(border);
         let (left, others) = sources.split_first()?;
-        let region = cluster.region_of(left.candidates.first()?)?;
-        let may_join =
-            |other: &&RangeMapEntry| is_idle(other.id) && cluster.free_for(other, region) == other.set;
-        (is_idle(left.id) && others.iter().all(may_join)).then(|| Proposal {
+        let (right, are_idle) = (others.first()?, sources.iter().all(|source| is_idle(source.id)));
+        (are_idle && !has_pins(map, border)).then(|| Proposal {
             change: Rebalance::Merge(border.clone()),
             reason: format!(
                 "merged {} and {}: idle for {} s",
-                left.id, range.entry.id, self.config.merge_after_s
+                left.id, right.id, self.config.merge_after_s
             ),
         })
     }
 }
 
+/// Whether a merge at this key would include keys that are pinned to a region. Their pins and the
+/// writers of the others would only pull the result apart again.
+fn has_pins(map: &RangeMap, border: &Key) -> bool {
+    let sources = map.merged_at(border);
+    let is_pinned = |keys: &KeySet| {
+        sources
+            .iter()
+            .any(|source| !source.set.intersection(keys).is_empty())
+    };
+    map.balance.regions.values().any(is_pinned)
+}
+
 /// Whether a quiescent process may leave rounds out. Other processes may have load, and the time
 /// until a split is undone is counted in rounds.
 pub(super) fn may_rest(map: &RangeMap, load: &ClusterLoad) -> bool {
-    map.balance.borders.is_empty() && load.values().all(|node| node.streams.is_empty())
+    map.balance.borders.iter().all(|border| has_pins(map, border))
+        && load.values().all(|node| node.streams.is_empty())
 }

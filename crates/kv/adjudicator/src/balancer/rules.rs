@@ -73,7 +73,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    pub(super) fn region_of(&self, node: &NodeName) -> Option<&'a str> {
+    fn region_of(&self, node: &NodeName) -> Option<&'a str> {
         Some(&self.load.get(node)?.region)
     }
 
@@ -100,18 +100,15 @@ impl<'a> Cluster<'a> {
             .min_by_key(|node| self.work_of(node))
     }
 
-    /// The keys of a range that are not pinned to another region than this one.
-    pub(super) fn free_for(&self, range: &RangeMapEntry, region: &str) -> KeySet {
-        let others = self
-            .map
-            .balance
-            .regions
-            .iter()
-            .filter(|(other, _)| *other != region);
+    /// The keys of a range that are not pinned to another region than this one, if that still exists.
+    fn free_for(&self, range: &RangeMapEntry, region: &str) -> KeySet {
+        let exists = |other: &str| self.load.values().any(|node| node.region == other);
+        let pins = self.map.balance.regions.iter();
+        let others = pins.filter(|(other, _)| *other != region && exists(other));
         others.fold(range.set.clone(), |free, (_, pinned)| free.difference(pinned))
     }
 
-    /// Brings pinned keys to their region. An operator has asked for that, so no limit applies.
+    /// Brings pinned keys to their region. The limits on ranges and spans do not apply.
     pub(super) fn follow_pins(&self) -> Option<Proposal> {
         self.map.balance.regions.iter().find_map(|(region, pinned)| {
             let is_there = |range: &&Range<'a>| self.region_of(range.owner) == Some(region);

@@ -38,16 +38,16 @@ impl FromIterator<(Key, f64)> for Points {
 /// Where a span ends that has `left`, and where one begins that has `right`, the next key.
 fn bounds_between(left: &Key, right: &Key) -> (Option<Key>, Key) {
     let [one, other] = [left, right].map(|key| TableKey::parse(key.as_ref()).map(|key| key.table));
-    let section_len = section(right.as_ref()).map_or(0, <[u8]>::len);
-    let shortest = Key(right
-        .0
-        .slice(..section_len.max(left.common_prefix_len(right) + 1)));
+    let shortest = |least: usize| Key(right.0.slice(..least.max(left.common_prefix_len(right) + 1)));
     match one == other {
-        true => (Some(shortest.clone()), shortest),
+        true => {
+            let bound = shortest(section(right.as_ref()).map_or(0, <[u8]>::len));
+            (Some(bound.clone()), bound)
+        }
         // Tables between the two are not written, so they stay.
         false => (
-            one.map_or(Some(shortest.clone()), |table| Key::from(table).prefix_end()),
-            other.map_or(shortest, Key::from),
+            one.map_or(Some(shortest(0)), |table| Key::from(table).prefix_end()),
+            other.map_or(shortest(0), Key::from),
         ),
     }
 }

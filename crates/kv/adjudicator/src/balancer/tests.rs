@@ -338,6 +338,7 @@ fn pinned_keys_go_to_their_region_and_stay_there() {
     }
     assert_eq!(owners(&world), ["a1", "b1", "a1", "b1"]);
     assert_eq!(world.owners().len(), 2, "one range collects them");
+    assert!(may_rest(&world.map, &ClusterLoad::new()));
 
     world.policy = World::new(&[]).policy;
     world.map.balance.pinned.clear();
@@ -346,6 +347,21 @@ fn pinned_keys_go_to_their_region_and_stay_there() {
     assert_eq!(world.run(2 * MINUTE, 500, &mut both), 1);
     world.run(10 * MINUTE, 0, both);
     assert_eq!(owners(&world), ["a1", "b1", "a1", "a1"]);
+}
+
+#[test]
+fn pins_that_change_all_the_time_are_followed_ever_more_slowly() {
+    let mut world = World::newest(&["a1", "b1"]);
+    for round in 0..400 {
+        let keys = KeyRange::prefix(format!("{round:03}").into()).into();
+        let regions = BTreeMap::from([("b".to_owned(), keys)]);
+        world.map = world
+            .map
+            .with_regions(&meridian_types::KeySet::all(), &regions)
+            .unwrap();
+        world.run(1, 0, own_keys);
+    }
+    assert!((200..240).contains(&world.map.reshaping.retired.len()));
 }
 
 #[test]

@@ -29,9 +29,10 @@ impl Agenda {
 
     /// The spans, cut to these keys.
     pub fn within(&self, keys: &KeyRange) -> Vec<(KeyRange, Timestamp)> {
-        let spans = self.0.iter();
-        spans
-            .filter_map(|(span, due)| Some((span.intersection(keys)?, *due)))
+        let is_before = |(span, _): &(KeyRange, _)| span.end.as_ref().is_some_and(|end| *end <= keys.start);
+        self.0[self.0.partition_point(is_before)..]
+            .iter()
+            .map_while(|(span, due)| Some((span.intersection(keys)?, *due)))
             .collect()
     }
 

@@ -40,8 +40,8 @@ use meridian_types::{Destination, NodeName, RangeMap, Rebalance};
 use tokio::time::sleep;
 
 use crate::context::Context;
+use crate::maintenance;
 use crate::registry::Registry;
-use crate::{maintenance, meta};
 use policy::{ClusterLoad, Policy, Proposal};
 
 /// Runs until shutdown.
@@ -138,7 +138,7 @@ async fn request(ctx: &Context, map: &RangeMap, Proposal { change, reason }: Pro
         known_version: map.version,
         change: Some(change_request::Change::Balance(change)),
     };
-    match meta::request_change(ctx, map, request).await {
+    match meridian_rpc::map_change::request(&ctx.env.network, map, request).await {
         Some(Ok(())) => tracing::info!(reason, "the balancer changed a range"),
         outcome => tracing::info!(reason, ?outcome, "a change of the balancer was not confirmed"),
     }

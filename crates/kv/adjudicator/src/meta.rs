@@ -1,11 +1,10 @@
-//! Asks for changes of the range map, and keeps up the meta stream that holds the map.
+//! Keeps up the meta stream, which holds the range map.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_rpc::internal::{ChangeRequest, StreamState};
-use meridian_rpc::map_change;
-use meridian_types::{ChangeRefused, RangeMap, StreamId};
+use meridian_rpc::internal::StreamState;
+use meridian_types::StreamId;
 use tokio::sync::oneshot;
 
 use crate::context::Context;
@@ -17,15 +16,6 @@ use crate::request::Question;
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often to check it otherwise.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// See [`map_change::request`].
-pub(crate) async fn request_change(
-    ctx: &Context,
-    map: &RangeMap,
-    request: ChangeRequest,
-) -> Option<Result<(), ChangeRefused>> {
-    map_change::request(&ctx.env.network, map, request).await
-}
 
 /// Takes the meta stream over when no journal node knows how much of its log is committed.
 ///

@@ -64,8 +64,8 @@ pub(crate) fn of(keys: &KeyRange, shared: &Shared, env: &Env) -> Vec<Source> {
     sources.collect()
 }
 
-/// The replica's keys, cut at the bounds of placed replicas. Empty unless shards are merging or
-/// splitting: each piece can then come from another source.
+/// The replica's keys, cut at the bounds of placed replicas, or nothing if none lies inside. Each
+/// piece can come from another source.
 pub(crate) fn pieces(shared: &Shared) -> Vec<KeyRange> {
     let (map, keys) = (shared.owners.map(), &shared.config.keys);
     let replicas = map.members.placement.nodes.values().flatten();

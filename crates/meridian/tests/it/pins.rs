@@ -179,6 +179,20 @@ async fn the_pin_of_a_database_covers_what_has_no_other_and_ends_with_it() {
             "{statement}"
         );
     }
+    shop.batch_execute("CREATE ROLE guest; SET ROLE guest")
+        .await
+        .unwrap();
+    for statement in [
+        "ALTER DATABASE shop SET meridian.region = 'a'",
+        "ALTER TABLE t SET (meridian.region = 'a')",
+    ] {
+        let error = shop.batch_execute(statement).await.unwrap_err();
+        assert_eq!(
+            error.code(),
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE),
+            "{statement}"
+        );
+    }
     drop(shop);
     first.batch_execute("DROP DATABASE shop").await.unwrap();
     until(&cluster, |map| map.balance.regions.is_empty()).await;

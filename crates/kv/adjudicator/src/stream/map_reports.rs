@@ -69,7 +69,10 @@ pub(super) fn arrived(ctx: &Arc<Context>, stream: StreamId, version: u64) {
                 .moves
                 .get(&stream)
                 .is_some_and(|order| order.since == version);
-            if !is_open || crate::meta::request_change(&ctx, &map, request.clone()).await == Some(Ok(())) {
+            if !is_open
+                || meridian_rpc::map_change::request(&ctx.env.network, &map, request.clone()).await
+                    == Some(Ok(()))
+            {
                 return;
             }
             tokio::time::sleep(ARRIVED_PAUSE).await;
@@ -86,7 +89,7 @@ async fn change_map(ctx: &Context, stream: StreamId, change: impl Fn() -> Option
             known_version: map.version,
             change: Some(change),
         };
-        match crate::meta::request_change(ctx, &map, request).await {
+        match meridian_rpc::map_change::request(&ctx.env.network, &map, request).await {
             Some(Ok(())) => return,
             Some(Err(why)) => {
                 // From this version on a map refuses it only for its size, and there may be room

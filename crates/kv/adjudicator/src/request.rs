@@ -99,6 +99,11 @@ impl CommitWork {
         }
     }
 
+    /// Whether its sender has stopped waiting.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= Instant::now())
+    }
+
     /// R26: the keys that are checked here if an addition is repeated.
     pub(crate) fn addition_reads(&self) -> &[Key] {
         let reads = self

@@ -307,6 +307,7 @@ impl Processor {
         options.complete(txn, work.earlier.take(), take(&mut work.additions))?;
         options.fit(&write_set, &reads)?;
         options.drop_covered_checks(start);
+        options.limit_addition_reads(first_start < start, &self.counters);
         let map = self.owners.map();
         let mut plan = Plan::new(&map, &written, &deleted, &reads, true)?;
         options.plan_additions(&mut plan, &map, true);
@@ -359,9 +360,17 @@ impl Processor {
         }
     }
 
-    /// Notes which additions of a commit across ranges were repeated.
-    fn note_counters(&self, prepared: &Prepared) {
-        if prepared.plan.has_additions && !prepared.plan.is_single_range(prepared.home) {
+    /// Notes which addition has lost a conflict, or which of a commit across ranges were repeated.
+    fn note_counters(&self, prepared: &Prepared, ended: &KvResult<Timestamp>) {
+        if let Err(error @ KvError::Conflict { key, .. }) = ended {
+            let mut added = prepared.options.additions().iter();
+            if !verdict::is_locked(error) && added.any(|addition| addition.key == key.0) {
+                self.counters.note_conflict(&key.0);
+            }
+        } else if ended.is_ok()
+            && prepared.plan.has_additions
+            && !prepared.plan.is_single_range(prepared.home)
+        {
             let repeated = prepared.guard.txn.repeated_keys();
             for addition in prepared.options.additions() {
                 self.counters
@@ -459,8 +468,8 @@ impl Processor {
         let token = prepared.token();
         let known = Instant::now();
         self.figures.attempts.record(known - sent);
+        self.note_counters(prepared, &ended);
         let commit = ended.map_err(|error| explain_old_nodes(error, prepared))?;
-        self.note_counters(prepared);
         if is_broken(Rule::CommitWait) {
             return Ok(Committed { commit, token });
         }

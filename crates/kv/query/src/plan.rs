@@ -44,6 +44,15 @@ impl RangePart {
         !self.written.is_empty() || self.deletes_own
     }
 
+    fn is_empty(&self) -> bool {
+        let keys = self.keys.clone();
+        *self
+            == Self {
+                keys,
+                ..Self::default()
+            }
+    }
+
     fn writes(&self) -> usize {
         self.written.iter().map(Range::len).sum()
     }
@@ -172,6 +181,19 @@ impl Plan {
         }
     }
 
+    /// Like [`Self::add_additions`], but changes nothing if a further range would take part.
+    pub(crate) fn add_free_additions(&mut self, map: &RangeMap, reads: &[Bytes], uses_mirrors: bool) {
+        let before = self.parts.len();
+        self.add_additions(map, reads, uses_mirrors);
+        if self.parts.len() > before {
+            self.has_additions = false;
+            self.parts.retain_mut(|(_, part)| {
+                part.addition_reads.clear();
+                !part.is_empty()
+            });
+        }
+    }
+
     fn add_addition_read(&mut self, map: &RangeMap, key: Key) {
         match map.lookup(&key) {
             Some(entry) => self.part_mut(entry).addition_reads.push(key.0),
@@ -213,12 +235,7 @@ impl Plan {
         self.parts.retain_mut(|(_, part)| {
             part.reads.retain(|read| *read != at);
             part.mirrored_reads.retain(|read| *read != at);
-            let keys = part.keys.clone();
-            *part
-                != RangePart {
-                    keys,
-                    ..RangePart::default()
-                }
+            !part.is_empty()
         });
         self.part_mut(mirror).mirrored_reads.push(at);
         true
@@ -250,6 +267,12 @@ impl Plan {
     /// The streams that the transaction touches.
     pub(crate) fn streams(&self) -> impl Iterator<Item = StreamId> + '_ {
         self.parts.iter().map(|(stream, _)| *stream)
+    }
+
+    /// The streams that an attempt asks. A home that is not written may have lost its part since it
+    /// was chosen.
+    pub(crate) fn asked_streams(&self, home: StreamId) -> impl Iterator<Item = StreamId> + '_ {
+        self.others(home).map(|(stream, _)| stream).chain([home])
     }
 
     /// The streams that it writes. One of them is the home of each copy of the transaction.
@@ -491,6 +514,31 @@ mod tests {
         assert_eq!(streams(&plan), [2, 3]);
         let reads = |stream| plan.part(StreamId(stream)).unwrap().addition_reads.clone();
         assert_eq!([2, 3].map(reads), [[fence], [row]]);
+    }
+
+    #[test]
+    fn free_additions_ask_no_further_range() {
+        let (map, fence) = (split_table(), in_table(b"\0\0").0);
+        let alone = Plan::new(&map, &[in_table(b"\0\0\0\x01h")], &[], &[], true).unwrap();
+        let mut plan = alone.clone();
+        plan.add_free_additions(&map, &[fence.clone(), in_table(b"\0\0\0\x01q").0], true);
+        assert_eq!(plan, alone);
+        plan.add_free_additions(&map, &[fence], true);
+        assert!(plan.has_additions);
+        assert_eq!(streams(&plan), [2]);
+    }
+
+    #[test]
+    fn a_home_whose_only_check_has_moved_is_still_asked() {
+        let (map, reads) = (split_table(), [KeyRange::point(in_table(b""))]);
+        let mut plan = Plan::new(&map, &[in_table(b"\0\0\0\x01h")], &[], &reads, false).unwrap();
+        assert_eq!(streams(&plan), [1, 2]);
+        assert!(plan.move_read(0, &map.entries[1]));
+        assert_eq!(streams(&plan), [2]);
+        assert_eq!(
+            Vec::from_iter(plan.asked_streams(StreamId(1))),
+            [2, 1].map(StreamId)
+        );
     }
 
     #[test]

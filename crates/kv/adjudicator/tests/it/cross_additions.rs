@@ -13,7 +13,7 @@ use meridian_types::{Attempt, Epoch, StreamId, TxnId};
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, Decider};
+use super::cluster::{Cluster, Decider, Txn};
 use super::locks::add_one;
 
 const NODES: [&str; 2] = ["a1", "a2"];
@@ -32,6 +32,8 @@ struct Adder {
     number: u32,
     start: Timestamp,
     home: usize,
+    /// Of the request to its home; 0 for none.
+    timeout_ms: u64,
 }
 
 fn stream(range: usize) -> u64 {
@@ -59,6 +61,7 @@ impl World {
             number: 1,
             start: self.cluster.now(),
             home,
+            timeout_ms: 0,
         }
     }
 
@@ -92,6 +95,7 @@ impl World {
                 node: NODES[1 - txn.home].to_owned(),
             }],
             has_additions: true,
+            timeout_ms: txn.timeout_ms,
             ..add_one(COUNTERS[txn.home])
         };
         let batch = |id| DecideBatch {
@@ -205,4 +209,48 @@ async fn an_attempt_without_a_valid_vote_is_given_up() {
     let late = world.send_home(txn).await;
     assert_eq!(world.answer(0, late).await, Err(Reason::GaveUp));
     assert!(world.history().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_addition_builds_on_an_attempt_whose_transaction_has_committed_other_writes() {
+    for votes_again in [false, true] {
+        let mut world = World::start().await;
+        let (mut first_run, next) = (world.begin(0).await, world.begin(0).await);
+        first_run.number = 7;
+        world.prepare(first_run).await;
+        sleep(Duration::from_millis(20)).await;
+        let further_run = Txn::writing(first_run.id, world.cluster.now(), "b");
+        world.owners[0].commit(&further_run).await;
+        if votes_again {
+            world.prepare(first_run).await;
+        }
+        sleep(Duration::from_secs(3)).await;
+        let id = world.prepare(next).await;
+        assert_eq!(world.answer(1, id).await, Err(Reason::Conflict));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_home_aborts_an_attempt_whose_deadline_passes_while_it_waits() {
+    let mut world = World::start().await;
+    let mut txn = world.begin(0).await;
+    txn.timeout_ms = 20;
+    let id = world.send_home(txn).await;
+    assert_eq!(world.answer(0, id).await, Err(Reason::GaveUp));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_queue_behind_a_vote_is_limited() {
+    let mut world = World::start().await;
+    let mut txns = Vec::new();
+    for _ in 0..258 {
+        txns.push(world.begin(0).await);
+    }
+    let mut last = 0;
+    for txn in txns {
+        last = world.prepare(txn).await;
+    }
+    let began = Instant::now();
+    assert_eq!(world.answer(1, last).await, Err(Reason::Held));
+    assert!(began.elapsed() < Duration::from_millis(100), "it has not waited");
 }

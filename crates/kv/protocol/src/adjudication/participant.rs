@@ -1,7 +1,7 @@
 //! A participant of a transaction across ranges: votes, and applies the outcome (R11, R12).
 //!
 //! ```text
-//! prepare ──> Yes{lower, promise} ──vote──> home ··· decides ···> end_prepare(Committed | Aborted | Forgotten)
+//! prepare ──> Yes{lower, promise} ──vote──> home ··· decides ···> end_prepare(AttemptEnd)
 //!    │            its keys are protected (R11), closed timestamps stay below `lower` (R12)
 //!    └─> No(why): nothing is stored
 //! ```
@@ -55,7 +55,15 @@ pub enum Vote {
 /// How an attempt ended, for a participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEnd {
-    /// Its record is committed.
+    /// The record of this very attempt is committed.
+    Decided {
+        /// When.
+        commit: Timestamp,
+        /// Where the record is in the home's stream.
+        lsn: Lsn,
+    },
+    /// A record of its transaction is committed. It may be that of another attempt, with other
+    /// writes (R22a), so the values of this one's additions are not remembered.
     Committed {
         /// When.
         commit: Timestamp,
@@ -230,6 +238,7 @@ impl Adjudication {
         let Some((open, touched)) = self.prepares.remove(attempt) else {
             return false;
         };
+        let is_promised = |commit| (open.lower..=open.promise).contains(&commit);
         let remembered = 2 * self.limits.open_attempts;
         // The latest timestamp at which its writes may lie, and the last entry of the home that may
         // hold its record.
@@ -239,14 +248,17 @@ impl Adjudication {
                 self.end_promise(attempt, &touched, None);
                 return true;
             }
-            AttemptEnd::Committed { commit, lsn } if commit >= open.lower && commit <= open.promise => {
+            AttemptEnd::Decided { commit, lsn } if is_promised(commit) => {
                 let values = touched.added.iter().flat_map(|added| &added.values);
                 self.added.commit(values.map(|(key, value)| (key, value)), commit);
                 (commit, lsn)
             }
+            AttemptEnd::Committed { commit, lsn } if is_promised(commit) => (commit, lsn),
             // The home knows the transaction from the record of another attempt, which does not say
             // when this one would have committed.
-            AttemptEnd::Committed { commit, lsn } => (open.promise.max(commit), lsn),
+            AttemptEnd::Decided { commit, lsn } | AttemptEnd::Committed { commit, lsn } => {
+                (open.promise.max(commit), lsn)
+            }
             AttemptEnd::Forgotten { home_last } => (open.promise, home_last),
         };
         self.prepares

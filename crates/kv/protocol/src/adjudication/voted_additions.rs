@@ -105,18 +105,21 @@ impl Adjudication {
         };
         let checked = self.check_with_additions(own, additions, now);
         let mut repeated = checked.map_err(Undecided::of)?;
-        if repeated.is_empty() && !votes.added.repeated.is_empty() {
-            self.check_other_reads(own, additions).map_err(Undecided::of)?;
+        if repeated.is_empty()
+            && let Some(write) = votes.added.repeated.first()
+            && let Err(refusal) = self.check_other_reads(own, additions)
+        {
+            return Err(Undecided::of(self.unrepeated(write, refusal, votes.lower)));
         }
         if !is_broken(Rule::VotedValues) {
             repeated.extend(votes.added.repeated);
             repeated.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         }
         if let Some(refusal) = votes.added.stale_read
-            && !repeated.is_empty()
+            && let Some(write) = repeated.first()
             && !is_broken(Rule::VotedReads)
         {
-            return Err(Undecided::ForGood(refusal));
+            return Err(Undecided::ForGood(self.unrepeated(write, refusal, votes.lower)));
         }
         let (lower, promise) = self.bounds(own.start, now, terms).map_err(Undecided::of)?;
         let commit = lower.max(votes.lower);
@@ -124,6 +127,19 @@ impl Adjudication {
             return Err(Undecided::ForGood(Refusal::GaveUp));
         }
         Ok(Some((commit, repeated)))
+    }
+
+    /// The refusal if the other reads forbid a repetition. If they only cannot be checked, it is
+    /// the conflict on the addition's key. `lower` bounds the writes that other ranges have seen.
+    fn unrepeated(&self, write: &Write, why: Refusal, lower: Timestamp) -> Refusal {
+        match why {
+            Refusal::SnapshotTooOld { .. } => Refusal::Conflict {
+                key: write.key.clone(),
+                with: self.recent.committed_at(&write.key).unwrap_or(lower),
+                is_final: true,
+            },
+            other => other,
+        }
     }
 
     /// What all votes allow together; `None` if one is missing. An error is a no.

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Attempt, StreamId, Timestamp, TxnId};
+use bytes::Bytes;
+use meridian_types::{Attempt, StreamId, Timestamp, TxnId, Write};
 
 use super::attempts::has_attempt_of;
 use super::prepares::TouchedKeys;
@@ -32,7 +33,7 @@ struct EarlyVotes {
 ///
 /// Invariants: `by_promise` holds exactly the attempts of `waiting`, and `due` some of them;
 /// `bytes` is their size. `early_order` and `early` hold the same attempts, and `early_votes`
-/// counts the votes in them.
+/// and `early_bytes` count the votes in them and their values.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct PendingCommits {
     waiting: BTreeMap<Attempt, PendingCommit>,
@@ -43,6 +44,7 @@ pub(super) struct PendingCommits {
     early: BTreeMap<Attempt, EarlyVotes>,
     early_order: BTreeMap<u64, Attempt>,
     early_votes: usize,
+    early_bytes: usize,
     next_early: u64,
 }
 
@@ -168,6 +170,7 @@ impl PendingCommits {
                 votes: BTreeMap::new(),
             }
         });
+        self.early_bytes -= early.votes.get(&from).map_or(0, value_bytes);
         let is_new = match early.votes.get_mut(&from) {
             // A no is never replaced.
             Some(Vote::No(_)) => false,
@@ -178,7 +181,8 @@ impl PendingCommits {
             None => early.votes.insert(from, vote).is_none(),
         };
         self.early_votes += usize::from(is_new);
-        while self.early_votes > limits.open_attempts
+        self.early_bytes += early.votes.get(&from).map_or(0, value_bytes);
+        while (self.early_votes > limits.open_attempts || self.early_bytes > limits.open_bytes)
             && let Some(oldest) = self.early_order.values().next().copied()
         {
             self.take_early_votes(&oldest);
@@ -197,8 +201,21 @@ impl PendingCommits {
         };
         self.early_order.remove(&early.number);
         self.early_votes -= early.votes.len();
+        self.early_bytes -= early.votes.values().map(value_bytes).sum::<usize>();
         early.votes
     }
+}
+
+/// The size of the repeated additions in a vote.
+fn value_bytes(vote: &Vote) -> usize {
+    let Vote::Yes {
+        added: Some(added), ..
+    } = vote
+    else {
+        return 0;
+    };
+    let size = |write: &Write| write.key.0.len() + write.value.as_ref().map_or(0, Bytes::len);
+    added.repeated.iter().map(size).sum()
 }
 
 /// The vote that satisfies both votes of one stream.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_protocol::adjudication::{
     Additions, Adjudication, AdjudicationLimits, AttemptEnd, CommitExtras, CommitRequest, Decision,
-    EarlierCheck, HomeRequest, HomeStep, Opening, PrepareTerms, Refusal, Vote,
+    EarlierCheck, HomeRequest, HomeStep, Opening, PrepareTerms, Refusal, Vote, VotedAdditions,
 };
 use meridian_types::{
     Addition, AtomicOperation, Attempt, CommitToken, Epoch, Interval, Key, KeyRange, Lsn, NumberEncoding,
-    RangeId, StreamId, Timestamp, TxnId, limits,
+    RangeId, StreamId, Timestamp, TxnId, Write, limits,
 };
 use uuid::Uuid;
 
@@ -177,6 +177,31 @@ impl Range {
         let (request, now) = (txn.request(THERE), self.at());
         self.owner
             .prepare_with_additions(&request, Some(&txn.additions), now, &TERMS)
+    }
+
+    /// The other range votes yes, with or without a repeated addition to its key `x`.
+    fn receive_yes(&mut self, txn: &Txn, value: Option<&'static str>, stale_read: Option<Refusal>) {
+        let write = |value: &'static str| Write {
+            key: "x".into(),
+            value: Some(value.into()),
+        };
+        let repeated = Vec::from_iter(value.map(write));
+        let vote = Vote::Yes {
+            lower: Timestamp(self.now + 1),
+            promise: Timestamp::MAX,
+            added: Some(Box::new(VotedAdditions { repeated, stale_read })),
+        };
+        self.owner.on_vote(&txn.attempt(HERE), THERE, vote, self.at());
+    }
+
+    fn decide_with_votes(&mut self, txn: &Txn) -> HomeStep {
+        let request = HomeRequest {
+            prepare: txn.request(HERE),
+            participants: &[THERE],
+        };
+        self.owner
+            .decide_with_votes(&request, &txn.additions, self.at(), &TERMS)
+            .0
     }
 }
 
@@ -445,4 +470,58 @@ fn overlapping_guards_do_not_starve_a_writer() {
     range.now -= 10;
     assert_eq!(range.commit(&writer), Ok(None));
     assert!(guard(&mut range).is_some(), "the writer has passed");
+}
+
+#[test]
+fn a_participant_remembers_values_only_from_the_record_of_their_own_attempt() {
+    for is_own in [true, false] {
+        let mut range = Range::new();
+        let [next, voter] = [1, 99].map(|operand| range.begin("").adding(0, operand));
+        let Vote::Yes { lower: commit, .. } = range.vote_adding(&voter) else {
+            panic!("no yes");
+        };
+        let end = match (is_own, Lsn(9)) {
+            (true, lsn) => AttemptEnd::Decided { commit, lsn },
+            (false, lsn) => AttemptEnd::Committed { commit, lsn },
+        };
+        assert!(range.owner.end_prepare(&voter.attempt(THERE), end));
+        match is_own {
+            true => assert_eq!(range.commit(&next), Ok(Some("100".into()))),
+            false => assert_eq!(range.conflict(&next), ("n".into(), true)),
+        }
+    }
+}
+
+#[test]
+fn other_reads_that_cannot_be_checked_leave_the_conflict_of_the_addition() {
+    let mut range = Range::new();
+    let conflict = |step| match step {
+        HomeStep::GaveUp(Refusal::Conflict {
+            key, is_final: true, ..
+        }) => key,
+        other => panic!("{other:?}"),
+    };
+    let (mut reads_here, adds_here) = (range.begin(""), range.begin("").adding(0, 1));
+    reads_here.additions.reads = Some(keys("a"));
+    reads_here.first_start = Some(Timestamp(49));
+    range.receive_yes(&reads_here, Some("2"), None);
+    assert_eq!(conflict(range.decide_with_votes(&reads_here)), Key::from("x"));
+    range.add(0, 1);
+    let window_low = Timestamp(range.now);
+    range.receive_yes(&adds_here, None, Some(Refusal::SnapshotTooOld { window_low }));
+    assert_eq!(conflict(range.decide_with_votes(&adds_here)), Key::from("n"));
+}
+
+#[test]
+fn the_oldest_early_votes_are_dropped_when_their_values_fill_the_memory() {
+    let mut range = Range::with(AdjudicationLimits {
+        open_bytes: 15,
+        ..AdjudicationLimits::default()
+    });
+    let [older, newer] = [1, 2].map(|operand| range.begin("").adding(0, operand));
+    for txn in [&older, &newer, &newer] {
+        range.receive_yes(txn, Some("123456789"), None);
+    }
+    assert_eq!(range.decide_with_votes(&older), HomeStep::Waiting);
+    assert!(matches!(range.decide_with_votes(&newer), HomeStep::Commit { .. }));
 }

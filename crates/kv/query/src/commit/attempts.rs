@@ -237,13 +237,9 @@ impl Processor {
     /// A sealed stream refuses every transaction as too old. Returns whether one of the
     /// transaction's streams is ending, as soon as the map names those that follow it.
     async fn await_heirs(&self, prepared: &Prepared, deadlines: Deadlines) -> bool {
-        let has_ended = |map: &RangeMap| prepared.plan.streams().any(|stream| map.is_retired(stream));
-        let is_ending = |map: &RangeMap| {
-            prepared
-                .plan
-                .streams()
-                .any(|stream| map.pending_of(stream).is_some())
-        };
+        let streams = || prepared.plan.asked_streams(prepared.home);
+        let has_ended = |map: &RangeMap| streams().any(|stream| map.is_retired(stream));
+        let is_ending = |map: &RangeMap| streams().any(|stream| map.pending_of(stream).is_some());
         let mut maps = self.owners.map_changes();
         let settled = maps.wait_for(|map| !is_ending(map));
         let settled = tokio::time::timeout_at(deadlines.last_attempt, settled).await;

@@ -14,6 +14,7 @@ use prost::Message;
 use tokio::sync::Semaphore;
 
 use crate::client::Client;
+use crate::counters::Counters;
 use crate::earlier::EarlierChecks;
 use crate::plan::{Plan, RangePart};
 use crate::txn::Txn;
@@ -47,6 +48,8 @@ struct Extras {
     additions: Vec<Addition>,
     addition_reads: Vec<Bytes>,
     may_add_across: bool,
+    /// One of its counters is contended, so ranges take part only to check `addition_reads`.
+    is_contended: bool,
 }
 
 impl CommitOptions {
@@ -62,6 +65,7 @@ impl CommitOptions {
             additions: request.additions,
             addition_reads: request.addition_reads,
             may_add_across: false,
+            is_contended: false,
         };
         Self {
             waits_for_turn,
@@ -181,13 +185,28 @@ impl CommitOptions {
         earlier.map_or_else(Vec::new, |earlier| earlier.within(keys, start))
     }
 
+    /// Decides, for all attempts, which ranges may check the other reads of additions.
+    pub(super) fn limit_addition_reads(&mut self, is_refreshed: bool, counters: &Counters) {
+        if let Some(extras) = &mut self.extras
+            && !extras.addition_reads.is_empty()
+        {
+            // They count from the first snapshot, which participants do not learn.
+            extras.may_add_across &= !is_refreshed;
+            let mut added = extras.additions.iter();
+            extras.is_contended = added.any(|addition| counters.is_contended(&addition.key));
+        }
+    }
+
     /// Lets the ranges of the plan repeat the additions, unless votes would become large.
     pub(super) fn plan_additions(&self, plan: &mut Plan, map: &RangeMap, uses_mirrors: bool) {
         if let Some(extras) = &self.extras
             && extras.may_add_across
             && map.cluster_version >= ClusterVersion::HARMLESS_SPLITS
         {
-            plan.add_additions(map, &extras.addition_reads, uses_mirrors);
+            match extras.is_contended {
+                true => plan.add_additions(map, &extras.addition_reads, uses_mirrors),
+                false => plan.add_free_additions(map, &extras.addition_reads, uses_mirrors),
+            }
         }
     }
 
@@ -214,5 +233,34 @@ impl CommitOptions {
         usable.map_or_else(Default::default, |extras| {
             (extras.additions.clone(), extras.addition_reads.clone())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::Key;
+
+    use super::*;
+
+    #[test]
+    fn no_participant_checks_the_other_reads_of_a_refreshed_transaction() {
+        let mut map = RangeMap::divided([Key::from("m")], |_| Vec::new());
+        map.cluster_version = ClusterVersion::HARMLESS_SPLITS;
+        let adds_across = |is_refreshed, addition_reads| {
+            let request = CommitRequest {
+                additions: vec![Addition::default()],
+                addition_reads,
+                ..CommitRequest::default()
+            };
+            let mut options = CommitOptions::new(request, false);
+            options.fit(&Bytes::new(), &[]).unwrap();
+            options.limit_addition_reads(is_refreshed, &Counters::default());
+            let mut plan = Plan::new(&map, &["a", "z"].map(Key::from), &[], &[], true).unwrap();
+            options.plan_additions(&mut plan, &map, true);
+            plan.has_additions
+        };
+        assert!(adds_across(false, vec!["y".into()]));
+        assert!(!adds_across(true, vec!["y".into()]));
+        assert!(adds_across(true, Vec::new()));
     }
 }

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::v1::{AtomicOperation, AtomicRequest, CommitRequest, ExecuteRequest, Mutation};
+use meridian_rpc::v1::{
+    AtomicOperation, AtomicRequest, BeginRequest, CommitRequest, ExecuteRequest, Mutation,
+};
+use meridian_types::ClusterVersion;
 
 use crate::cluster::{Cluster, execute};
 use crate::world::Script;
@@ -132,4 +135,34 @@ async fn only_engines_choose_the_reads_of_additions() {
     let refused = txn.client.commit(request).await.unwrap_err();
     assert!(refused.message().contains("only SQL engines"), "{refused}");
     assert_eq!(cluster.world.core().attempts, []);
+}
+
+#[tokio::test]
+async fn the_range_of_another_read_takes_part_only_after_a_conflict() {
+    let cluster = Cluster::with_ranges(&["m"])
+        .await
+        .with_version(ClusterVersion::HARMLESS_SPLITS);
+    // Whether it has committed, its participants, and whether additions may be repeated.
+    let add = async || {
+        let engine = BeginRequest {
+            changes_tables: true,
+            ..BeginRequest::default()
+        };
+        let mut txn = cluster.begin_with(engine).await;
+        // Scripted refusals name this key.
+        txn.add("held", 1).await.unwrap();
+        let request = CommitRequest {
+            transaction: txn.handle(),
+            addition_reads: vec!["z".into()],
+            ..CommitRequest::default()
+        };
+        let is_committed = txn.client.commit(request).await.is_ok();
+        let sent = cluster.world.core().requests.0.pop().unwrap();
+        (is_committed, sent.participants.len(), sent.has_additions)
+    };
+    assert_eq!(add().await, (true, 0, false));
+    cluster.world.script([Script::Refuse(Reason::Conflict)]);
+    assert_eq!(add().await, (false, 0, false));
+    assert_eq!(add().await, (true, 1, true));
+    assert_eq!(add().await, (true, 1, true));
 }

@@ -11,6 +11,8 @@ use crate::request::{CommitWork, ReplyTo};
 
 /// The memory overhead of a request.
 const OVERHEAD_BYTES: usize = 1 << 10;
+/// The most requests that wait for one attempt. Its end has all of them checked again in one step.
+const MAX_BEHIND: usize = 256;
 
 /// A request that waits.
 pub(in crate::stream) struct ParkedCommit {
@@ -35,6 +37,11 @@ impl ParkedCommits {
     /// Whether another request fits into `max_bytes`; one always fits.
     pub(in crate::stream) fn has_room(&self, work: &CommitWork, max_bytes: usize) -> bool {
         self.by_attempt.is_empty() || self.bytes + work.bytes <= max_bytes
+    }
+
+    /// Whether another request may wait for this attempt.
+    pub(in crate::stream) fn has_room_behind(&self, blocker: &Attempt) -> bool {
+        self.by_blocker.get(blocker).map_or(0, BTreeSet::len) < MAX_BEHIND
     }
 
     /// Returns the earlier request of the same attempt.

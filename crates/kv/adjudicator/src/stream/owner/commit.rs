@@ -117,7 +117,7 @@ impl Owner {
 
     /// Decides or votes on a request that is new, or has waited.
     pub(super) fn decide_in_role(&mut self, work: CommitWork, reply: ReplyTo, now: Interval) {
-        if work.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+        if work.is_overdue() {
             reply.refused(not_ready("the deadline passed before it was decided"));
             return;
         }

@@ -157,6 +157,8 @@ impl Owner {
             },
             PeerVote::No(refused) => Vote::No(refusal_from_wire(refused)),
         };
+        // A no may withdraw a yes.
+        let may_hold_values = !matches!(vote, Vote::Yes { added: None, .. });
         let now = self.ctx.now();
         let step = self.adjudication.on_vote(&attempt, from, vote, now);
         if let Some(pending) = self.pending.get_mut(&attempt) {
@@ -179,6 +181,9 @@ impl Owner {
         // A late vote: the other participants have the decision, only this one needs it.
         let voter = BTreeMap::from([(from, node)]);
         match step {
+            // I12: the record may be that of another attempt, and the voter would take its own values
+            // for committed. It asks for the outcome instead.
+            HomeStep::Known { .. } if may_hold_values => {}
             HomeStep::Known { commit, lsn } => {
                 let at = Position {
                     epoch: Epoch(self.log.epoch_of(lsn)),

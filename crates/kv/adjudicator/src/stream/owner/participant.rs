@@ -192,7 +192,7 @@ impl Owner {
     ) {
         if is_committed {
             let lsn = at.lsn;
-            self.apply_outcome(&attempt, AttemptEnd::Committed { commit, lsn });
+            self.apply_outcome(&attempt, AttemptEnd::Decided { commit, lsn });
         } else if let Some(question) = self.votes.on_record_missing(attempt) {
             self.ask_home(question);
         }
@@ -232,7 +232,9 @@ impl Owner {
         }
         self.closing.on_released();
         let (outcome, commit, lsn) = match end {
-            AttemptEnd::Committed { commit, lsn } => ("committed", commit, lsn),
+            AttemptEnd::Decided { commit, lsn } | AttemptEnd::Committed { commit, lsn } => {
+                ("committed", commit, lsn)
+            }
             AttemptEnd::Aborted => ("aborted", Timestamp::ZERO, Lsn(0)),
             AttemptEnd::Forgotten { home_last } => ("unknown", Timestamp::ZERO, home_last),
         };
@@ -241,7 +243,7 @@ impl Owner {
             epoch = self.log.epoch().0, txn = attempt.txn.0.as_u128(), attempt = attempt.number,
             home = attempt.home.0, home_epoch = attempt.home_epoch.0, outcome, commit = commit.0, lsn = lsn.0
         );
-        let is_committed = matches!(end, AttemptEnd::Committed { .. });
+        let is_committed = matches!(end, AttemptEnd::Decided { .. } | AttemptEnd::Committed { .. });
         self.votes.remove(attempt, is_committed);
         self.resume_behind(attempt);
     }

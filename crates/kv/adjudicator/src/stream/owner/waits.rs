@@ -20,7 +20,10 @@ impl Owner {
         match refusal {
             Refusal::Conflict {
                 key, is_final: false, ..
-            } if self.may_park(work) => self.adjudication.protectors(key).pop_first(),
+            } if self.may_park(work) => {
+                let blocker = self.adjudication.protectors(key).pop_first();
+                blocker.filter(|blocker| self.parked_commits.has_room_behind(blocker))
+            }
             _ => None,
         }
     }
@@ -85,7 +88,7 @@ impl Owner {
     }
 
     pub(super) fn resume(&mut self, ParkedCommit { work, reply, .. }: ParkedCommit) {
-        match self.is_serving() {
+        match self.is_serving() && !work.is_overdue() {
             true => self.decide_in_role(work, reply, self.ctx.now()),
             false => self.end_wait(work, reply),
         }

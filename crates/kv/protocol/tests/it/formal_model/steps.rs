@@ -514,7 +514,12 @@ fn resolve(state: &mut State, attempt: AttemptId, voter: OwnerId, asked: OwnerId
         .change(|code| code.attempt_outcome(&name, start, now))
     {
         AttemptAnswer::Committed { commit, lsn } if lsn <= state[asked].committed => {
-            AttemptEnd::Committed { commit, lsn }
+            let log = &state[asked.0].log;
+            let is_own = |record: &Record| matches!(record, Record::Commit(own, ..) if *own == attempt);
+            match log.iter().any(is_own) {
+                true => AttemptEnd::Decided { commit, lsn },
+                false => AttemptEnd::Committed { commit, lsn },
+            }
         }
         AttemptAnswer::Aborted => AttemptEnd::Aborted,
         _ => return None,

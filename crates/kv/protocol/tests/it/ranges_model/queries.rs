@@ -125,7 +125,7 @@ impl World {
         let home = self.who(self.txns[txn].meaning.home);
         if let Some(end) = self.outcome_of(home, &attempt) {
             match end {
-                AttemptEnd::Committed { .. } => self.told(txn, true),
+                AttemptEnd::Decided { .. } | AttemptEnd::Committed { .. } => self.told(txn, true),
                 AttemptEnd::Forgotten { .. } => self.txns[txn].done = true,
                 AttemptEnd::Aborted => self.after_abort(txn, None),
             }

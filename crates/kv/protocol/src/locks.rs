@@ -67,8 +67,9 @@ pub struct LockerRequest {
 pub enum LockAction {
     /// Takes the locks.
     Take(LockWait),
-    /// Takes those again that were lost, unless another session has them. For a bulk locker,
-    /// [`Grant::newest`] is the [digest](PackedLocks::digest) of all its locks.
+    /// Takes those again that were lost, unless another session has them. [`Grant::taken`] names
+    /// those that it has skipped. For a bulk locker, [`Grant::newest`] is the
+    /// [digest](PackedLocks::digest) of all its locks.
     Renew,
     /// Keeps those that the locker has held without a gap. [`Grant::taken`] names the others.
     Confirm,
@@ -271,13 +272,15 @@ impl LockTable {
             }
             LockAction::Renew => {
                 requester.goes_ahead = true;
-                self.take_free(requester, locks, locks.len(), true, |_| None);
-                if let Some(packed) = self.packed.get(&locker) {
-                    step = LockStep::Done(Grant {
-                        newest: Timestamp(packed.digest()),
-                        ..Grant::default()
-                    });
-                }
+                let held = self
+                    .take_free(requester, locks, locks.len(), true, |_| None)
+                    .taken;
+                let skipped = (0..locks.len()).filter(|at| held.binary_search(at).is_err());
+                step = LockStep::Done(Grant {
+                    taken: skipped.collect(),
+                    newest: Timestamp(self.packed.get(&locker).map_or(0, PackedLocks::digest)),
+                    ..Grant::default()
+                });
             }
             LockAction::Confirm => step = LockStep::Done(self.confirm(requester, locks)),
             LockAction::Release if locks.is_empty() => self.remove_locker(locker),

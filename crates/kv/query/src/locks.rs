@@ -33,7 +33,7 @@ mod strong;
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_rpc::error::KvResult;
+use meridian_rpc::error::{KvError, KvResult};
 use meridian_rpc::locks::{CONFIRMING, UNAWAITED, join_skipped};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
@@ -45,7 +45,7 @@ use crate::processor::Processor;
 
 pub(crate) use listing::RecentWaits;
 use owner::Failed;
-pub(crate) use places::Places;
+pub(crate) use places::{MapAge, Places};
 use request::Step;
 pub(crate) use request::{check_request, is_wait};
 
@@ -130,6 +130,9 @@ impl Processor {
         loop {
             let map = self.owners.map();
             let places = self.places(&map);
+            if self.map_age.is_young(&map) && request.action() == Action::Release {
+                self.release_elsewhere(places, request);
+            }
             let answer = match request.action() {
                 Action::Renew | Action::Release => self.tell_all(places, request, limits).await,
                 _ => self.take_locks(places, request, limits).await,
@@ -155,15 +158,23 @@ impl Processor {
         if request.action() == Action::Release && request.wanted == UNAWAITED {
             return self.tell_unawaited(request, steps, limits).await;
         }
-        let answer = self.tell(request, &steps, limits).await?;
-        if request.wanted == CONFIRMING && answer.status() == Status::Done && !answer.taken.is_empty() {
-            return Box::pin(self.confirm_elsewhere(places, request, answer, limits)).await;
+        let mut answer = self.tell(request, &steps, limits).await?;
+        let is_confirmation = request.wanted == CONFIRMING;
+        if is_confirmation {
+            Box::pin(self.renew_unconfirmed(places, request, limits)).await?;
+        }
+        let is_missed = answer.status() == Status::Done && !answer.taken.is_empty();
+        if is_missed && (is_confirmation || request.is_firm) {
+            answer = Box::pin(self.confirm_elsewhere(places, request, answer, limits)).await?;
+        }
+        if !is_confirmation {
+            answer.taken.clear();
         }
         Ok(answer)
     }
 
-    /// Joins the answers of these steps. Only those to a confirmation (R23a) and to the renewal of
-    /// a bulk locker (R23d) say more than DONE.
+    /// Joins the answers of these steps. Only those to a renewal or confirmation say more than
+    /// DONE: the locks that are not held (R23a), or the digest of a bulk locker (R23d).
     async fn tell(
         &self,
         request: &LockRequest,
@@ -202,7 +213,7 @@ impl Processor {
             return Ok(());
         }
         let renewal = renewal(request);
-        Box::pin(self.tell(&renewal, &steps, limits)).await.map(drop)
+        check_copies(&Box::pin(self.tell(&renewal, &steps, limits)).await?)
     }
 
     async fn take_in_order(
@@ -250,7 +261,7 @@ impl Processor {
                 false => whole.taken.extend(&step.positions),
             }
             if let Some(position) = strong.filter(|position| !whole.taken[before..].contains(position)) {
-                Box::pin(self.give_back(places, request, &[position], limits)).await?;
+                Box::pin(self.give_back(places, request, position, limits)).await?;
             }
             if is_last {
                 watches = match is_complete {
@@ -309,6 +320,7 @@ impl Processor {
             && !step.positions.is_empty()
         {
             let answer = ask(step.request(renewal, 0)).await?;
+            check_copies(&answer)?;
             // Older owners, and those in a grace period, ignore what a renewal watches.
             if step.watched.is_empty() || answer.status() != Status::Done || answer.newest != 0 {
                 return Ok(answer);
@@ -338,6 +350,18 @@ fn renewal(request: &LockRequest) -> LockRequest {
         action: Action::Renew.into(),
         wanted: 0,
         ..request.clone()
+    }
+}
+
+/// R36: a mirror skips a copy only for a weak lock, which a node of a newer cluster version has put
+/// there. The grant is then incomplete, and starts again until this node knows that version too.
+fn check_copies(answer: &LockResponse) -> Result<(), Failed> {
+    match answer.taken.is_empty() {
+        true => Ok(()),
+        false => Err(KvError::unavailable(
+            "the table is locked under a cluster version that this node has not learned yet",
+        )
+        .into()),
     }
 }
 

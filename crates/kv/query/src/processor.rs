@@ -27,7 +27,7 @@ use crate::counters::Counters;
 use crate::disks::Disks;
 use crate::figures::Figures;
 use crate::leases::Wakers;
-use crate::locks::RecentWaits;
+use crate::locks::{MapAge, RecentWaits};
 use crate::mux::MuxLimits;
 use crate::registry::{IdPurpose, OpenSlot, Registry};
 use crate::retry::Retry;
@@ -70,6 +70,7 @@ pub(crate) struct Processor {
     /// Permits for commits that wait for locks. An `Execute` keeps its other permit meanwhile.
     pub(crate) commit_waits: Arc<Semaphore>,
     pub(crate) recent_waits: RecentWaits,
+    pub(crate) map_age: MapAge,
     pub(crate) reapers: Wakers,
     pub(crate) sessions: Arc<Semaphore>,
     pub(crate) feed: Arc<Feed>,
@@ -122,6 +123,7 @@ impl Processor {
             lock_waits: Arc::new(Semaphore::new(config.max_operations)),
             commit_waits: Arc::new(Semaphore::new(config.max_operations.div_ceil(2))),
             recent_waits: RecentWaits::default(),
+            map_age: MapAge::default(),
             reapers: Wakers::default(),
             sessions: Arc::new(Semaphore::new(config.max_sessions)),
             figures: Figures::default(),

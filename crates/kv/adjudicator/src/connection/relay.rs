@@ -96,5 +96,7 @@ async fn ask(ctx: &Context, relayed: RelayedLockRequest) -> Option<u64> {
     let decision::Result::Locked(answer) = decisions.into_iter().find(|one| one.id == 1)?.result? else {
         return None;
     };
-    (answer.status() == Status::Done && (answer.newest != 0 || !needs_newest)).then_some(answer.newest)
+    // A renewal names the copies that it has skipped.
+    let is_done = answer.status() == Status::Done && answer.taken.is_empty();
+    (is_done && (answer.newest != 0 || !needs_newest)).then_some(answer.newest)
 }

@@ -511,11 +511,12 @@ async fn a_call_grants_only_uncontended_locks_and_overtakes_no_request() {
 #[tokio::test(start_paused = true)]
 async fn an_owner_relays_only_after_a_grant_and_says_whether_that_is_done() {
     let mut range = Range::start(Config::default()).await;
-    for (key, node, is_relayed, held) in [
-        ("k", "a1", false, 1),
-        ("l", "a2", false, 2),
-        ("l", "unknown", false, 2),
-        ("l", "a1", true, 3),
+    for (key, node, copied, is_relayed, held) in [
+        ("k", "a1", "m", false, 1),
+        ("l", "a2", "m", false, 2),
+        ("l", "unknown", "m", false, 2),
+        ("l", "a1", "k", false, 2),
+        ("l", "a1", "m", true, 3),
     ] {
         let batch = |id| DecideBatch {
             locks: vec![RangeLockRequest {
@@ -528,7 +529,7 @@ async fn an_owner_relays_only_after_a_grant_and_says_whether_that_is_done() {
                     stream: STREAM,
                     lock: Some(LockRequest {
                         wanted: 0,
-                        ..request(2, Action::Renew, "m")
+                        ..request(2, Action::Renew, copied)
                     }),
                 }],
             }],

@@ -60,7 +60,7 @@ impl Processor {
     ) -> Result<LockResponse, Failed> {
         let steps = request::steps(places, request)?;
         let is_try = request.action() == Action::Try;
-        let at_mirrors = request::at_earlier_grantors(places, request);
+        let at_mirrors = request::all_at_each(request, |lock| places.earlier_grantors(lock));
         if !is_try
             && request.wanted == UNAWAITED
             && at_mirrors.is_empty()
@@ -73,6 +73,8 @@ impl Processor {
             }
         }
         let is_concurrent = match is_try {
+            // Two tries of a strong lock could each win some of its ranges, and both fail.
+            true if !at_mirrors.is_empty() => false,
             true => {
                 request.wanted as usize >= request.locks.len()
                     || chooses_in_one_range(places, request, &steps)
@@ -152,7 +154,6 @@ impl Processor {
                 .queue_after_trial(places, request, whole, &partial, limits)
                 .await;
         }
-        self.give_back(places, request, &partial, limits).await?;
         let watches = match are_complete {
             true => near_watches,
             false => request::with_copies(places, request, &whole.taken, watches),
@@ -180,17 +181,7 @@ impl Processor {
         rest.locks.drain(..free);
         // An earlier message may have queued for the first one.
         let keeps_first = is_ordered && partial.first().is_none_or(|at| *at as usize != free);
-        let release = LockRequest {
-            locker: request.locker,
-            action: Action::Release.into(),
-            locks: rest
-                .locks
-                .iter()
-                .skip(usize::from(keeps_first))
-                .cloned()
-                .collect(),
-            ..LockRequest::default()
-        };
+        let release = request::release(request, rest.locks.iter().skip(usize::from(keeps_first)));
         let releases = request::with_mirrors(places, &release)?;
         self.tell_unawaited(&release, releases, limits).await?;
         self.copy_to_mirrors(places, request, &whole.taken, limits)

@@ -108,7 +108,8 @@ impl Processor {
         cycle
     }
 
-    /// The holders and waiters of the keys with several waiters, where all of them are known.
+    /// The holders and waiters of the keys with several waiters. A range that does not list all of
+    /// its own is left out, so those of a table may be incomplete.
     async fn contested_locks(&self, waits: &[LockEntry]) -> Vec<LockEntry> {
         let (keys, map) = (deadlock::contested_keys(waits), self.owners.map());
         let streams: BTreeSet<StreamId> = keys

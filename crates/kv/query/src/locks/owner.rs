@@ -78,9 +78,17 @@ impl Processor {
     /// whether it has done so. The request is in the stream to the owner by then, and is never
     /// repeated, so it cannot arrive after later requests and commits of this node (R23b).
     pub(super) fn post(&self, stream: StreamId, request: impl FnOnce() -> LockRequest) -> bool {
-        let Some(owner) = self.far_owner(stream) else {
-            return false;
-        };
+        self.far_owner(stream)
+            .is_some_and(|owner| self.post_to(owner, stream, request))
+    }
+
+    /// The same for an owner in any region.
+    pub(super) fn post_to(
+        &self,
+        owner: Owner,
+        stream: StreamId,
+        request: impl FnOnce() -> LockRequest,
+    ) -> bool {
         let Some(permit) = self.admit_wait() else {
             return false;
         };

@@ -2,16 +2,41 @@
 //!
 //! The choice depends only on the range map and this node's region, so a renewal or release finds
 //! what an earlier request has taken. It follows the preferred owners, which a failover leaves
-//! alone. After a change of the map, the next renewal takes a weak lock at its new place.
+//! alone. After a change of the map, a renewal takes a weak lock at its new place if it is free.
 
 use std::iter::once;
 
 use meridian_protocol::locks::Reach;
 use meridian_rpc::v1::Lock;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{ClusterVersion, Key, KeyRange, LockMode, NodeName, RangeMap, RangeMapEntry, StreamId};
+use meridian_types::{
+    ClusterVersion, Key, KeyRange, LOCK_LEASE, LockMode, NodeName, RangeMap, RangeMapEntry, StreamId,
+};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::processor::Processor;
+
+/// The version of a map, and that of the cluster, which rises independently.
+type Versions = (u64, ClusterVersion);
+
+/// The versions of the newest map that a request has used, and since when, unless it is the first.
+#[derive(Default)]
+pub(crate) struct MapAge(Mutex<(Option<Versions>, Option<Instant>)>);
+
+impl MapAge {
+    /// Notes the map. Returns whether the leases of locks from an older one may still run.
+    pub(super) fn is_young(&self, map: &RangeMap) -> bool {
+        let versions = Some((map.version, map.cluster_version));
+        let (newest, since) = &mut *self.0.lock();
+        if versions > *newest {
+            *since = newest.map(|_| Instant::now());
+            *newest = versions;
+        }
+        since.take_if(|since| since.elapsed() >= LOCK_LEASE);
+        since.is_some()
+    }
+}
 
 /// A range map, as seen from one region.
 #[derive(Clone, Copy)]
@@ -53,7 +78,7 @@ impl<'a> Places<'a> {
             return Reach::Owner;
         }
         match Reach::of(&lock.key, mode) {
-            Reach::All if is_broken(Rule::MirroredLocks) => Reach::without_weak_locks(mode),
+            Reach::All if is_broken(Rule::MirroredLocks) => Reach::Owner,
             reach if self.has_weak_locks() => reach,
             _ => Reach::without_weak_locks(mode),
         }
@@ -99,6 +124,12 @@ impl<'a> Places<'a> {
             Reach::All => self.mirrors(lock),
             Reach::Owner | Reach::Copied | Reach::Any => Vec::new(),
         }
+    }
+
+    /// Whether the key's owner alone confirms a strong lock: it knows all that conflict with SHARE
+    /// UPDATE EXCLUSIVE, and only it has one that was granted before cluster version 20.
+    pub(super) fn is_confirmed_by_owner(&self, lock: &Lock) -> bool {
+        lock.mode == LockMode::ShareUpdateExclusive.to_wire() && self.reach(lock) == Reach::All
     }
 
     /// The ranges at which another map or region may have put a weak lock.

@@ -4,6 +4,7 @@ use meridian_access::Rights;
 use meridian_protocol::locks::Reach;
 use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
+use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{KeySpan, Lock, LockRequest};
@@ -158,6 +159,7 @@ pub(super) fn with_mirrors(places: Places<'_>, request: &LockRequest) -> KvResul
     let mut all = steps(places, request)?;
     let is_release = request.action() == Action::Release;
     let further = |lock: &Lock| match places.reach(lock) {
+        Reach::All if request.wanted == CONFIRMING && places.is_confirmed_by_owner(lock) => Vec::new(),
         Reach::Copied | Reach::All => places.mirrors(lock),
         // It may be left from an older map. Where the locker has nothing else, its lease ends it.
         Reach::Any if is_release => {
@@ -170,6 +172,16 @@ pub(super) fn with_mirrors(places: Places<'_>, request: &LockRequest) -> KvResul
     let further = add_each(Vec::new(), (0..).zip(&request.locks), further);
     all.extend(further);
     Ok(by_range(all))
+}
+
+/// The request that releases these locks of the same locker.
+pub(super) fn release<'a>(request: &LockRequest, locks: impl Iterator<Item = &'a Lock>) -> LockRequest {
+    LockRequest {
+        locker: request.locker,
+        action: Action::Release.into(),
+        locks: locks.cloned().collect(),
+        ..LockRequest::default()
+    }
 }
 
 /// The locks at these positions.
@@ -211,14 +223,12 @@ pub(super) fn at_each(
     add_each(Vec::new(), locks_at(request, positions), ranges)
 }
 
-/// R36: the mirrors that must grant strong table locks, each with these.
-pub(super) fn at_earlier_grantors(places: Places<'_>, request: &LockRequest) -> Vec<Step> {
-    add_each(Vec::new(), (0..).zip(&request.locks), |lock| {
-        places.earlier_grantors(lock)
-    })
+/// The same for all locks.
+pub(super) fn all_at_each(request: &LockRequest, ranges: impl Fn(&Lock) -> Vec<StreamId>) -> Vec<Step> {
+    add_each(Vec::new(), (0..).zip(&request.locks), ranges)
 }
 
-/// The position of such a lock, if the step has one.
+/// R36: the position of the lock that mirrors must grant first, if the step has one.
 pub(super) fn leading_strong(places: Places<'_>, request: &LockRequest, step: &Step) -> Option<u32> {
     let (position, lock) = locks_at(request, &step.positions).next()?;
     (!places.earlier_grantors(lock).is_empty()).then_some(position)

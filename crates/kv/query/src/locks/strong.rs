@@ -4,11 +4,12 @@
 //! weak    one range of this region
 //! strong  the first mirror ──> the other mirrors at once ──> the key's owner
 //! ```
-//! The first mirror orders strong locks, so two of them never divide the others between them. The
-//! owner comes last, so a lock that it lists is complete, and a commit that it checks is not held
-//! up by a request that still waits for the committer.
+//! The first mirror orders strong locks, so two of them never wait while they divide the others
+//! between them. The owner comes last, so a commit that it checks is not held up by a request that
+//! waits for the committer. A trial at all ranges (R23b) may briefly hold any part of them.
 
 use futures::future::join_all;
+use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{LockRequest, LockResponse};
@@ -59,28 +60,49 @@ impl Processor {
         Ok(whole)
     }
 
-    /// Releases the strong locks at these positions, which a try has got at only some ranges.
+    /// Releases the strong lock at this position, which a try has got at only some ranges.
     pub(super) async fn give_back(
         &self,
         places: Places<'_>,
         request: &LockRequest,
-        positions: &[u32],
+        position: u32,
         limits: Limits,
     ) -> Result<(), Failed> {
-        let release = LockRequest {
-            locker: request.locker,
-            action: Action::Release.into(),
-            locks: request::locks_at(request, positions)
-                .map(|(_, lock)| lock.clone())
-                .collect(),
-            ..LockRequest::default()
-        };
-        let steps = request::by_range(request::with_mirrors(places, &release)?);
+        let release = request::release(request, request.locks.get(position as usize).into_iter());
+        let steps = request::with_mirrors(places, &release)?;
         self.tell(&release, &steps, limits).await.map(drop)
     }
 
-    /// R23a: looks for the weak locks that a confirmation has not found at their usual place. One
-    /// that any range has kept has excluded all strong locks, and is renewed at the usual place.
+    /// Releases weak locks where an older map may have left them. It awaits no owner and seeks
+    /// none, because the lease ends them at a range that this node does not use.
+    pub(super) fn release_elsewhere(&self, places: Places<'_>, request: &LockRequest) {
+        for step in request::all_at_each(request, |lock| places.other_grantors(lock)) {
+            if let Some(owner) = self.owners.known(step.stream) {
+                self.post_to(owner, step.stream, || step.request(request, 0));
+            }
+        }
+    }
+
+    /// Renews at the mirrors what a confirmation asks only of the key's owner.
+    pub(super) async fn renew_unconfirmed(
+        &self,
+        places: Places<'_>,
+        request: &LockRequest,
+        limits: Limits,
+    ) -> Result<(), Failed> {
+        let steps = request::all_at_each(request, |lock| match places.is_confirmed_by_owner(lock) {
+            true => places.mirrors(lock),
+            false => Vec::new(),
+        });
+        if steps.is_empty() {
+            return Ok(());
+        }
+        self.tell(&renewal(request), &steps, limits).await.map(drop)
+    }
+
+    /// R23a: looks for the weak locks that a confirmation or renewal has missed at their usual
+    /// place, which extends their lease. One that any range has kept has excluded all strong locks,
+    /// and is renewed at the usual place.
     pub(super) async fn confirm_elsewhere(
         &self,
         places: Places<'_>,
@@ -92,6 +114,7 @@ impl Processor {
         // A range in its grace period must not reclaim a lock that it may never have had.
         let search = LockRequest {
             is_firm: false,
+            wanted: CONFIRMING,
             ..request.clone()
         };
         let ask = |step| self.tell(&search, std::slice::from_ref::<Step>(step), limits);

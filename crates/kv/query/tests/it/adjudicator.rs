@@ -231,7 +231,12 @@ impl FakeAdjudicator {
             response.newest = 0;
         }
         let mut wait = Duration::ZERO;
-        if lock.action() == Action::Try {
+        if core.denying.contains(&stream) {
+            response.taken = free
+                .into_iter()
+                .filter(|_| lock.action() == Action::Renew)
+                .collect();
+        } else if lock.action() == Action::Try {
             response.taken = free.into_iter().take(lock.wanted as usize).collect();
         } else if lock.action() != Action::Release && free.len() < lock.locks.len() {
             response.set_status(lock_response::Status::Waiting);

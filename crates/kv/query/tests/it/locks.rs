@@ -1,11 +1,12 @@
 //! Requests for locks (R23), and commits that meet locks (R24).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_query::Config;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::locks::{CONCURRENT, UNAWAITED};
+use meridian_rpc::locks::{CONCURRENT, CONFIRMING, UNAWAITED};
 use meridian_rpc::v1::lock::Mode;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
@@ -15,7 +16,7 @@ use meridian_rpc::v1::{
     CommitRequest, ExecuteRequest, KeySpan, ListLocksRequest, Lock, LockEntry, LockRequest, LockResponse,
     Locker, Mutation,
 };
-use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, Key, KeyRange, LOCK_LEASE, StreamId, Timestamp};
 
 use crate::cluster::{Cluster, test_config};
 use crate::session_client::{Session, begin, error, get, put};
@@ -119,18 +120,140 @@ async fn all_ranges_are_tried_at_once_and_no_wait_holds_a_later_lock() {
     assert_eq!(calls, [(1, "b".into()), (2, "i".into()), (3, "x".into())]);
 }
 
-#[tokio::test]
-async fn a_mirror_gets_its_copy_and_its_watched_keys_in_one_call_after_the_grant() {
-    const TABLE: &[u8] = b"\xffSt\0\0\x40\0";
-    let row = |name: &str| Key::from([TABLE, b"\0\0\0\x01", name.as_bytes()].concat());
-    let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
+const TABLE: &[u8] = b"\xffSt\0\0\x40\0";
+
+fn row(name: &str) -> Key {
+    Key::from([TABLE, b"\0\0\0\x01", name.as_bytes()].concat())
+}
+
+/// Stream 1 has the version key of the table, and stream 2 mirrors it.
+async fn with_mirror(version: ClusterVersion) -> (Cluster, Session) {
+    let cluster = Cluster::with_ranges(&["m"]).await.with_version(version);
     cluster.map.send_modify(|map| {
         let map = Arc::make_mut(map);
         let candidates = |index: usize| map.entries[index].candidates.clone();
         map.entries = meridian_types::RangeMap::divided([row("m")], candidates).entries;
         map.reshaping.mirroring.insert(StreamId(2));
     });
-    let mut session = Session::open(cluster.client()).await;
+    let session = Session::open(cluster.client()).await;
+    (cluster, session)
+}
+
+fn on_table(action: Action, mode: Mode, wanted: u32) -> LockRequest {
+    LockRequest {
+        locks: vec![Lock {
+            key: TABLE.into(),
+            mode: mode.into(),
+        }],
+        wanted,
+        is_firm: true,
+        ..request(1, action, &[])
+    }
+}
+
+/// What the owners have received since the last call: the stream, the action, and `wanted`.
+fn actions(cluster: &Cluster) -> Vec<(u64, Action, u32)> {
+    let sent = std::mem::take(&mut cluster.world.core().locks).into_iter();
+    Vec::from_iter(sent.map(|(stream, sent)| (stream.0, sent.action(), sent.wanted)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_whose_copy_is_skipped_starts_again_until_the_mirror_grants_it() {
+    // A further lock makes the copy a call of its own.
+    for further in [
+        None,
+        Some(Lock {
+            key: row("x").0,
+            ..lock("")
+        }),
+    ] {
+        let (cluster, mut session) = with_mirror(ClusterVersion::LOCKS).await;
+        cluster.world.core().denying.insert(StreamId(2));
+        let mut wanted = on_table(Action::WaitPatiently, Mode::AccessExclusive, 0);
+        wanted.locks.extend(further);
+        session.send_one(0, Op::Lock(wanted)).await;
+        let early = tokio::time::timeout(Duration::from_millis(200), session.reply()).await;
+        assert!(early.is_err(), "{early:?}");
+        assert!(actions(&cluster).contains(&(2, Action::Renew, 0)));
+
+        let cluster = cluster.with_version(ClusterVersion::KEY_SETS);
+        assert_eq!(answer(&mut session).await.status(), Status::Done);
+        assert!(actions(&cluster).contains(&(2, Action::WaitPatiently, 1)));
+    }
+}
+
+#[tokio::test]
+async fn the_owner_alone_confirms_share_update_exclusive() {
+    let (cluster, mut session) = with_mirror(ClusterVersion::KEY_SETS).await;
+    let confirmation = |mode| on_table(Action::Renew, mode, CONFIRMING);
+    cluster.world.core().denying = [StreamId(2)].into();
+    assert!(
+        ask(&mut session, confirmation(Mode::ShareUpdateExclusive))
+            .await
+            .taken
+            .is_empty()
+    );
+    assert_eq!(
+        actions(&cluster),
+        [(1, Action::Renew, CONFIRMING), (2, Action::Renew, 0)]
+    );
+    assert_eq!(ask(&mut session, confirmation(Mode::Share)).await.taken, [0]);
+    cluster.world.core().denying = [StreamId(1)].into();
+    assert_eq!(
+        ask(&mut session, confirmation(Mode::ShareUpdateExclusive))
+            .await
+            .taken,
+        [0]
+    );
+}
+
+#[tokio::test]
+async fn a_skipped_renewal_keeps_a_weak_lock_where_it_is() {
+    let (cluster, mut session) = with_mirror(ClusterVersion::KEY_SETS).await;
+    let renewal = on_table(Action::Renew, Mode::RowExclusive, 0);
+    ask(&mut session, renewal.clone()).await;
+    assert_eq!(actions(&cluster), [(1, Action::Renew, 0)]);
+    cluster.world.core().denying.insert(StreamId(1));
+    assert_eq!(ask(&mut session, renewal).await.status(), Status::Done);
+    assert!(actions(&cluster).contains(&(2, Action::Renew, CONFIRMING)));
+}
+
+#[tokio::test]
+async fn a_try_that_fails_at_the_first_mirror_takes_a_strong_lock_nowhere() {
+    let (cluster, mut session) = with_mirror(ClusterVersion::KEY_SETS).await;
+    let attempt = on_table(Action::Try, Mode::AccessExclusive, 1);
+    assert_eq!(ask(&mut session, attempt.clone()).await.taken, [0]);
+    assert_eq!(actions(&cluster), [(2, Action::Try, 1), (1, Action::Try, 1)]);
+    cluster.world.core().denying.insert(StreamId(2));
+    assert!(ask(&mut session, attempt).await.taken.is_empty());
+    let sent = cluster.world.core().locks.clone();
+    let tries = sent
+        .iter()
+        .filter(|(_, sent)| sent.action() == Action::Try && !sent.locks.is_empty());
+    assert_eq!(Vec::from_iter(tries.map(|(stream, _)| stream.0)), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_weak_lock_is_released_everywhere_only_for_a_lease_after_a_change_of_the_map() {
+    let (cluster, mut session) = with_mirror(ClusterVersion::KEY_SETS).await;
+    // This finds both owners.
+    ask(&mut session, on_table(Action::Release, Mode::Share, 0)).await;
+    actions(&cluster);
+    for (change, expected) in [(0, vec![1]), (1, vec![1, 2]), (0, vec![1])] {
+        cluster
+            .map
+            .send_modify(|map| Arc::make_mut(map).version += change);
+        ask(&mut session, on_table(Action::Release, Mode::RowExclusive, 0)).await;
+        tokio::time::sleep(LOCK_LEASE).await;
+        let mut streams = Vec::from_iter(actions(&cluster).into_iter().map(|(stream, ..)| stream));
+        streams.sort_unstable();
+        assert_eq!(streams, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_mirror_gets_its_copy_and_its_watched_keys_in_one_call_after_the_grant() {
+    let (cluster, mut session) = with_mirror(ClusterVersion::LOCKS).await;
     let wanted = LockRequest {
         locks: vec![Lock {
             key: TABLE.into(),

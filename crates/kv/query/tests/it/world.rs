@@ -134,6 +134,8 @@ pub struct Core {
     pub locked: BTreeSet<Bytes>,
     /// Owners name no write in the answer to a renewal, like those of earlier releases.
     pub renews_without_watching: bool,
+    /// Ranges that hold no lock of a try, renewal or confirmation.
+    pub denying: BTreeSet<StreamId>,
     /// What each range lists.
     pub listed: BTreeMap<StreamId, Vec<v1::LockEntry>>,
     /// The number of applied records.
@@ -640,6 +642,7 @@ pub fn new_core() -> Core {
         locks: Vec::new(),
         locked: BTreeSet::new(),
         renews_without_watching: false,
+        denying: BTreeSet::new(),
         listed: BTreeMap::new(),
         records: 0,
         cut_at: None,

@@ -91,3 +91,16 @@ fn after_a_merge_a_strong_lock_still_waits_for_the_weak_one_of_the_other_mirror(
     assert!(is_confirmed(&mut heir, 2, RowShare));
     assert!(!gets(&mut heir, 1, Exclusive));
 }
+
+#[test]
+fn a_renewal_names_the_copy_or_weak_lock_that_it_skips() {
+    for (held, renewed) in [(RowExclusive, AccessExclusive), (AccessExclusive, RowExclusive)] {
+        let mut range = mirror(rows(1, 2));
+        assert!(gets(&mut range, 1, held));
+        for skipped in [vec![0], vec![]] {
+            let step = range.apply(locker(2), LockAction::Renew, vec![key(b"")], renewed);
+            assert!(matches!(step, LockStep::Done(grant) if grant.taken == skipped));
+            range.release(1);
+        }
+    }
+}

@@ -9,7 +9,8 @@ pub const NODE_SLOW: &str = "node_slow";
 
 // Adjudicator
 pub const QUEUED_REQUESTS: &str = "queued_requests";
-/// Followed by a stream whose first span is striped: a last byte with which keys there belong to it.
+/// Followed by a stream whose first span is striped: a last byte with which keys there belong to
+/// it.
 pub const STRIPE_OF: &str = "stripe_of_";
 
 // Archive

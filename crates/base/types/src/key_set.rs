@@ -179,8 +179,8 @@ impl KeySet {
         near.any(|span| span.overlaps(keys))
     }
 
-    /// The part of these keys within its bounds, if it [overlaps](Self::overlaps) them. Its gaps stay
-    /// in the part: an owner knows no write there, and one span is cheaper to check than many.
+    /// The part of these keys within its bounds, if it [overlaps](Self::overlaps) them. Its gaps
+    /// stay in the part: an owner knows no write there, and one span is cheaper to check than many.
     pub fn clip(&self, keys: &KeyRange) -> Option<KeyRange> {
         match self.as_contiguous() {
             Some(own) => own.intersection(keys),

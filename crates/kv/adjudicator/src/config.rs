@@ -94,8 +94,7 @@ pub struct Balance {
     pub enabled: bool,
     /// The length of one measurement, in milliseconds.
     pub interval_ms: u64,
-    /// From so many commits per second on, the adjudicators of a region share them. A commit
-    /// counts a fifth more for each further key.
+    /// From so many commits per second on, the adjudicators of a region share them.
     pub busy_commits_per_s: u64,
     /// Its splits are undone after both sides had no commit for so many seconds. The default
     /// outlasts a weekend, because each split and merge makes the range map larger.

@@ -57,7 +57,8 @@ impl RangePart {
         self.written.iter().map(Range::len).sum()
     }
 
-    /// The written keys that it holds or mirrors, sorted. `all`: those from which the plan was made.
+    /// The written keys that it holds or mirrors, sorted. `all`: those from which the plan was
+    /// made.
     pub(crate) fn written(&self, all: &[Key]) -> Vec<Bytes> {
         let own = self.written.iter().flat_map(|run| &all[run.clone()]);
         let mut keys = Vec::with_capacity(self.mirrored.len() + self.writes());

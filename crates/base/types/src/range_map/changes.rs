@@ -1,5 +1,5 @@
-//! Changes of the range map: moves, splits, divisions and merges. Each is a pure function that returns the
-//! next map.
+//! Changes of the range map: moves, splits, divisions and merges. Each is a pure function that
+//! returns the next map.
 //!
 //! ```text
 //! split, merge ──> pending: the sources must be sealed ── all sealed ──> targets replace them, sources retired
@@ -353,8 +353,8 @@ impl RangeMap {
             .for_each(|retired| retired.widen(retired.keys.clone()));
     }
 
-    /// The source whose pin and journal group a target gets: the first that it has whole, or else the
-    /// last. The sources must still be in the map.
+    /// The source whose pin and journal group a target gets: the first that it has whole, or else
+    /// the last. The sources must still be in the map.
     pub(super) fn continued_by(&self, done: &Reshape, target: &RangeMapEntry) -> Option<&RangeMapEntry> {
         let mut sources = done.sources.iter().filter_map(|stream| self.by_stream(*stream));
         let whole = sources

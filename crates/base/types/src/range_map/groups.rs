@@ -82,7 +82,8 @@ impl RangeMap {
         }
     }
 
-    /// New streams begin in the group of the source that they continue, and move where it was to move.
+    /// New streams begin in the group of the source that they continue, and move where it was to
+    /// move.
     pub(super) fn pass_on_group(&mut self, done: &Reshape) {
         for target in &done.targets {
             let source = self.continued_by(done, target);

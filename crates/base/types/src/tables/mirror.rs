@@ -12,8 +12,8 @@ use super::{FENCE, MARKERS, TableKey};
 use crate::key_set::follows;
 use crate::{Key, KeyRange, KeySet};
 
-/// The control keys that concern the rows of a range, but belong to others. A part of a range mirrors
-/// no key that the whole does not mirror or hold.
+/// The control keys that concern the rows of a range, but belong to others. A part of a range
+/// mirrors no key that the whole does not mirror or hold.
 #[derive(Clone, Copy, Debug)]
 pub struct Mirror<'a>(&'a KeySet);
 
@@ -169,7 +169,8 @@ impl KnownKeys<'_> {
         parts
     }
 
-    /// Whether the owner can check its keys in the span: it is mirrored, or [clipped](KeySet::clip).
+    /// Whether the owner can check its keys in the span: it is mirrored, or
+    /// [clipped](KeySet::clip).
     pub fn accepts(&self, span: &KeyRange) -> bool {
         self.includes(span) || self.own.clip(span).as_ref() == Some(span)
     }

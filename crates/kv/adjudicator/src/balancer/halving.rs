@@ -19,7 +19,8 @@ use crate::meter::section;
 const MAX_SHARE: f64 = 0.8;
 /// So many of the most used indexes are tried.
 const ANCHORS: usize = 3;
-/// How far a bound may be from the middle of an index. The wider one finds that between few tenants.
+/// How far a bound may be from the middle of an index. The wider one finds that between few
+/// tenants.
 const SLACKS: [f64; 2] = [0.05, 0.2];
 /// Schema changes and table locks involve all ranges of a table.
 const DIVIDED_TABLE_COST: f64 = 1.2;

@@ -93,8 +93,8 @@ impl Policy {
         due
     }
 
-    /// Whoever may truncate a pinned table can cause divisions, and each retires streams for ever. So
-    /// each stream beyond [`MAX_RETIRED`] adds a round to the pause between two.
+    /// Whoever may truncate a pinned table can cause divisions, and each retires streams for ever.
+    /// So each stream beyond [`MAX_RETIRED`] adds a round to the pause between two.
     fn follow_pins(&mut self, cluster: &Cluster<'_>) -> Option<Proposal> {
         let pause = cluster.map.reshaping.retired.len().saturating_sub(MAX_RETIRED) as u64;
         let proposal = (self.round > self.pinned_in + pause).then(|| cluster.follow_pins())??;
@@ -192,7 +192,7 @@ impl Policy {
         let sources = map.merged_at(border);
         let (left, others) = sources.split_first()?;
         let (right, are_idle) = (others.first()?, sources.iter().all(|source| is_idle(source.id)));
-        (are_idle && !has_pins(map, border)).then(|| Proposal {
+        (are_idle && !mixes_pins(map, border)).then(|| Proposal {
             change: Rebalance::Merge(border.clone()),
             reason: format!(
                 "merged {} and {}: idle for {} s",
@@ -202,21 +202,19 @@ impl Policy {
     }
 }
 
-/// Whether a merge at this key would include keys that are pinned to a region. Their pins and the
-/// writers of the others would only pull the result apart again.
-fn has_pins(map: &RangeMap, border: &Key) -> bool {
-    let sources = map.merged_at(border);
-    let is_pinned = |keys: &KeySet| {
-        sources
-            .iter()
-            .any(|source| !source.set.intersection(keys).is_empty())
-    };
-    map.balance.regions.values().any(is_pinned)
+/// Whether a merge at this key would join keys that are pinned to a region with others. The pin and
+/// their writers would only pull the result apart again.
+fn mixes_pins(map: &RangeMap, border: &Key) -> bool {
+    let sources = map.merged_at(border).into_iter();
+    let merged: KeySet = sources.flat_map(|source| source.set.spans()).cloned().collect();
+    let is_partial =
+        |pinned: &KeySet| !merged.intersection(pinned).is_empty() && !merged.difference(pinned).is_empty();
+    map.balance.regions.values().any(is_partial)
 }
 
 /// Whether a quiescent process may leave rounds out. Other processes may have load, and the time
 /// until a split is undone is counted in rounds.
 pub(super) fn may_rest(map: &RangeMap, load: &ClusterLoad) -> bool {
-    map.balance.borders.iter().all(|border| has_pins(map, border))
+    map.balance.borders.iter().all(|border| mixes_pins(map, border))
         && load.values().all(|node| node.streams.is_empty())
 }

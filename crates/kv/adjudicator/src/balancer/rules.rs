@@ -100,7 +100,8 @@ impl<'a> Cluster<'a> {
             .min_by_key(|node| self.work_of(node))
     }
 
-    /// The keys of a range that are not pinned to another region than this one, if that still exists.
+    /// The keys of a range that are not pinned to another region than this one, if that still
+    /// exists.
     fn free_for(&self, range: &RangeMapEntry, region: &str) -> KeySet {
         let exists = |other: &str| self.load.values().any(|node| node.region == other);
         let pins = self.map.balance.regions.iter();
@@ -204,7 +205,7 @@ impl<'a> Cluster<'a> {
         let to = self.least_busy(range, region)?;
         let total: u64 = self
             .candidates(range, region)
-            .map(|node| self.work_of(node))
+            .map(|node| self.rate_of(node))
             .sum();
         let (own, least) = (self.work_of(owner), self.work_of(to));
         if total < busy || own <= IMBALANCE * least {
@@ -228,14 +229,13 @@ impl<'a> Cluster<'a> {
     /// spread the ranges over the groups.
     pub(super) fn fill_groups(&self, range: &Range<'a>, busy: u64) -> Option<Proposal> {
         let groups = groups(self.map) as u64;
-        let total: u64 = self.ranges.iter().map(|range| range.work).sum();
-        let share = total / groups;
+        let rate: u64 = self.ranges.iter().map(|range| range.rate).sum();
+        let share = self.ranges.iter().map(|range| range.work).sum::<u64>() / groups;
         let counts = |range: &&Range<'a>| range.work * RANGES_EACH as u64 >= share;
         let used = self.ranges.iter().filter(counts).count() as u64;
-        if groups == 1 || total < busy || used >= groups || range.work < share {
+        if groups == 1 || rate < busy || used >= groups || range.work < share {
             return None;
         }
-        let rate: u64 = self.ranges.iter().map(|range| range.rate).sum();
         self.halved(
             range,
             range.owner,

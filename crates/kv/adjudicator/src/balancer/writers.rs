@@ -105,7 +105,8 @@ impl<'a> Weights<'a> {
 }
 
 /// The indexes in which a region writes rising keys, each with the length of the beginnings that
-/// will last. Regions take turns in the blocks of a sequence, so a bound between these is soon passed.
+/// will last. Regions take turns in the blocks of a sequence, so a bound between these is soon
+/// passed.
 fn stable_lengths<'a>(older: &[Drawn<'a>], newer: &[Drawn<'a>]) -> BTreeMap<&'a [u8], usize> {
     let grouped = |requests: &[Drawn<'a>]| {
         let mut groups: BTreeMap<(&[u8], &str), Vec<&Key>> = BTreeMap::new();

@@ -198,7 +198,8 @@ impl<'a> Layout<'a> {
         if shard.measured.is_none() && !parts.is_empty() {
             let used = parts
                 .iter()
-                // The union is written beside the checkpoints of the parts, before the store exists.
+                // The union is written beside the checkpoints of the parts, before the store
+                // exists.
                 .flat_map(|part| [part.disk_bytes.max(part.checkpoint_bytes), part.checkpoint_bytes]);
             shard.bytes = parts.iter().map(|part| part.bytes).fold(1, u64::saturating_add);
             let least = shard.bytes.saturating_mul(DISK_PER_BYTE);

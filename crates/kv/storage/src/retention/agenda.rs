@@ -38,6 +38,10 @@ impl Agenda {
 
     /// Adds the keys that follow the last span.
     pub fn push(&mut self, keys: KeyRange, due: Timestamp) {
+        // A chunk can end within the key at which it began. Such a span would end `within`.
+        if keys.is_empty() {
+            return;
+        }
         let is_full = self.0.len() >= MAX_SPANS;
         match self.0.last_mut() {
             Some(last) if is_full || last.1 == due => {
@@ -56,6 +60,16 @@ mod tests {
     fn span(start: usize, end: usize) -> KeyRange {
         let key = |number: usize| meridian_types::Key(format!("{number:05}").into());
         KeyRange::new(key(start), key(end))
+    }
+
+    #[test]
+    fn a_chunk_within_one_key_hides_no_later_span() {
+        let mut agenda = Agenda::default();
+        for (start, end, due) in [(0, 1, 10), (1, 1, 20), (1, 2, 30)] {
+            agenda.push(span(start, end), Timestamp(due));
+        }
+        let both = [(span(0, 1), Timestamp(10)), (span(1, 2), Timestamp(30))];
+        assert_eq!(agenda.within(&KeyRange::all()), both);
     }
 
     #[test]

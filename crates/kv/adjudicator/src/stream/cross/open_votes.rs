@@ -24,7 +24,8 @@ struct OpenVote {
     is_asking: bool,
     /// The home has decided, and this owner waits for its record to be committed.
     is_checking: bool,
-    /// The owner of the home, if the attempt may wait in other ranges and the vote was not withdrawn.
+    /// The owner of the home, if the attempt may wait in other ranges and the vote was not
+    /// withdrawn.
     withdraw_at: Option<NodeName>,
 }
 

@@ -181,8 +181,8 @@ impl Owner {
         // A late vote: the other participants have the decision, only this one needs it.
         let voter = BTreeMap::from([(from, node)]);
         match step {
-            // I12: the record may be that of another attempt, and the voter would take its own values
-            // for committed. It asks for the outcome instead.
+            // I12: the record may be that of another attempt, and the voter would take its own
+            // values for committed. It asks for the outcome instead.
             HomeStep::Known { .. } if may_hold_values => {}
             HomeStep::Known { commit, lsn } => {
                 let at = Position {

@@ -2,7 +2,8 @@
 //!
 //! The participants of an attempt vote in any order, so two attempts can wait for each other's
 //! votes. An older transaction therefore has the vote of a younger one withdrawn, which aborts that
-//! attempt unless it is decided already. Every cycle has such a pair, and the oldest always goes on.
+//! attempt unless it is decided already. Every cycle has such a pair, and the oldest always goes
+//! on.
 
 use meridian_protocol::adjudication::Refusal;
 use meridian_types::Attempt;

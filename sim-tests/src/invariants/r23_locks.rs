@@ -6,8 +6,9 @@
 //! - **Queues.** One is not granted while the other has waited for longer, unless the owner names
 //!   one of the rule's exceptions.
 //! - **Grants.** For every answer with `newest`, and every committed T that writes one of its keys
-//!   and that this owner or a predecessor decided or voted for before: T.commit <= newest. If the
-//!   answer has waited for votes, those that began during that wait do not count.
+//!   in this range, and that this owner or a predecessor decided or voted for before:
+//!   T.commit <= newest. If the answer has waited for votes, those that began during that wait do
+//!   not count.
 //! - **Deadlocks.** A session is refused only as a member of a cycle in which each waits for the
 //!   next: at that moment if an owner refuses it, at one earlier moment if a query processor does.
 
@@ -111,9 +112,13 @@ pub fn grants(log: &Log<'_>) -> Vec<Violation> {
                     },
             } => {
                 let granted = waiting_since.remove(&(*stream, *session)).unwrap_or(index);
+                // R42: a watched span keeps the gaps of a range. Their owners answer for them.
+                let map = log.maps.values().find(|map| map.by_stream(*stream).is_some());
+                let known = map.and_then(|map| map.known_keys(*stream));
                 let of_keys = keys
                     .iter()
-                    .flat_map(|keys| versions.range::<[u8], _>(keys.bounds()));
+                    .flat_map(|keys| versions.range::<[u8], _>(keys.bounds()))
+                    .filter(|(key, _)| known.is_none_or(|known| known.contains(key.as_ref())));
                 let newer = of_keys.flat_map(|(_, all)| all.iter().rev().take_while(|(at, _)| at > newest));
                 let mut earlier = newer.filter(|(_, decision)| *decision < index);
                 let missed = earlier.find_map(|(_, decision)| {

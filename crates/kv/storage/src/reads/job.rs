@@ -175,15 +175,17 @@ fn visible_through(at: Timestamp) -> Timestamp {
     }
 }
 
-/// The ranges that the keys touch. Fails while the node has no map: only that one has a gap.
+/// The ranges that the keys touch. Fails if their bounds leave a gap, because no owner closes that.
 pub(super) fn ranges_of(map: &RangeMap, keys: &KeyRange) -> KvResult<RangeIds> {
-    let mut ranges = RangeIds::new();
+    let (mut ranges, mut is_covered) = (RangeIds::new(), false);
     for entry in map.overlapping(keys) {
         add_range(&mut ranges, entry.id);
+        is_covered |= entry.keys.includes(keys);
     }
-    match ranges.is_empty() && !keys.is_empty() {
-        true => Err(uncovered(&keys.start)),
-        false => Ok(ranges),
+    let bounds = || map.overlapping(keys).map(|entry| &entry.keys).collect();
+    match (!is_covered).then(|| keys.first_outside(bounds())).flatten() {
+        Some(key) => Err(uncovered(&key)),
+        None => Ok(ranges),
     }
 }
 

@@ -1,17 +1,21 @@
-//! A formal model of commits across ranges, closed timestamps, takeovers, refreshed snapshots and
-//! additions. stateright visits every state that it can reach, for small sizes. docs/model.md says
-//! how to read it.
+//! A formal model of commits across ranges, closed timestamps, takeovers, refreshed snapshots,
+//! additions, mirrors, divisions and partitions, and another of table locks. stateright visits
+//! every state that they can reach, for small sizes. docs/model.md says how to read them.
 
 mod invariants;
+mod keys;
+mod locks;
 mod scenarios;
 mod state;
 mod steps;
 
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
-use scenarios::{LARGE, SMALL, Scenario};
+use scenarios::{LARGE, PLAIN, SMALL, Scenario};
 use state::State;
 use steps::Step;
 
@@ -46,29 +50,52 @@ impl Model for Scenario {
     }
 }
 
-/// Searches breadth first, and panics with the steps that lead to a violation.
-fn check(scenario: Scenario) {
-    let began = std::time::Instant::now();
-    let checker = scenario.checker().finish_when(HasDiscoveries::AnyFailures);
+/// Searches breadth first. Returns the steps that lead to a violation, or else what is unreachable.
+fn search<M>(name: &str, model: M) -> String
+where
+    M: Model + Send + Sync + 'static,
+    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
+    M::Action: Clone + Debug + PartialEq,
+{
+    let (began, properties) = (std::time::Instant::now(), model.properties());
+    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
-    let (name, mut found) = (scenario.name, checker.discoveries());
-    let mut violations = String::new();
-    for property in scenario.properties() {
-        if property.expectation == Expectation::Always
-            && let Some(path) = found.remove(property.name)
-        {
-            violations += &format!("violated: {}\n{path}", property.name);
+    let (states, found) = (checker.unique_state_count(), checker.discoveries());
+    eprintln!("{name}: {states} states, {:.1?}", began.elapsed());
+    let (mut violations, mut missing) = (String::new(), String::new());
+    for Property {
+        name, expectation, ..
+    } in properties
+    {
+        match (expectation, found.get(name)) {
+            (Expectation::Always, Some(path)) => violations += &format!("violated: {name}\n{path}"),
+            (Expectation::Sometimes, None) => missing += &format!("in no state {name}\n"),
+            _ => {}
         }
     }
-    assert!(violations.is_empty(), "{name}:\n{violations}");
-    eprintln!(
-        "{name}: {} states, {:.1?}",
-        checker.unique_state_count(),
-        began.elapsed()
-    );
-    for (witness, _) in scenario.witnesses {
-        assert!(found.contains_key(witness), "{name}: in no state {witness}");
+    if violations.is_empty() {
+        missing
+    } else {
+        violations
     }
+}
+
+fn check(scenario: Scenario) {
+    let found = search(scenario.name, scenario);
+    assert!(found.is_empty(), "{}:\n{found}", scenario.name);
+}
+
+fn check_locks(scenario: locks::Locking) {
+    let found = search(&format!("{scenario:?}"), scenario);
+    assert!(found.is_empty(), "{scenario:?}:\n{found}");
+}
+
+fn expect_violation(found: &str, invariant: &str) {
+    assert!(
+        found.contains(&format!("violated: {invariant}")),
+        "holds: {invariant}\n{found}"
+    );
+    eprintln!("{found}");
 }
 
 /// `MERIDIAN_MODEL` selects one scenario, and may change its bounds: `closing until=5 lead=1`.
@@ -81,7 +108,7 @@ fn check_all(scenarios: &[Scenario]) {
     let named = scenarios.iter().find(|scenario| Some(scenario.name) == name);
     let mut scenario = *named.expect("the name of a scenario");
     let ranges = |letters: &str| -> &'static [state::Range] {
-        let range = |letter: u8| state::Range::BOTH[usize::from(letter - b'A')];
+        let range = |letter: u8| state::Range::ALL[usize::from(letter - b'A')];
         Vec::from_iter(letters.bytes().map(range)).leak()
     };
     for word in words {
@@ -110,16 +137,38 @@ fn large_scenarios_keep_all_invariants() {
     check_all(&LARGE);
 }
 
+#[test]
+fn small_lock_scenarios_keep_all_invariants() {
+    locks::SMALL.into_iter().for_each(check_locks);
+}
+
+#[test]
+#[ignore = "slow: `.ci/run model` runs it"]
+fn large_lock_scenarios_wait_in_a_cycle_only_with_four_lockers() {
+    locks::LARGE.into_iter().for_each(check_locks);
+    expect_violation(&search("queue-cycle", locks::QUEUE_CYCLE), locks::PROGRESS);
+}
+
+#[test]
+fn faulty_lockers_and_statements_give_counterexamples() {
+    for (scenario, invariant) in locks::FAULTY {
+        expect_violation(&search(&format!("{scenario:?}"), scenario), invariant);
+    }
+    for (programs, invariant) in scenarios::FAULTY {
+        expect_violation(&search("faulty", Scenario { programs, ..PLAIN }), invariant);
+    }
+}
+
 #[cfg(feature = "mutation")]
 mod broken_rules {
     use meridian_types::mutation::Rule;
 
-    use super::invariants::{ADDITIONS, ASSERTIONS, CLOSURES, CONFLICTS, OUTCOMES, PROMISES};
+    use super::invariants::{ADDITIONS, ASSERTIONS, CLOSURES, CONFLICTS, OUTCOMES, PARTITIONS, PROMISES};
     use crate::broken_rules::seen;
 
-    /// A rule, the scenario that needs it, and what is violated without it. `OutcomesRecovered`,
-    /// `ClosureWait` and `CheckedHome` belong to services, and are broken in the model's own steps.
-    const NEEDED: [(Rule, &str, &str); 30] = [
+    /// A rule, the scenario that needs it, and what is violated without it. The rules that belong
+    /// to services, such as `ClosureWait` and `OriginFloor`, are broken in the model's own steps.
+    const NEEDED: [(Rule, &str, &str); 38] = [
         (Rule::CommitAfterStart, "writer", ASSERTIONS),
         (Rule::CommitOrder, "old-owner", ASSERTIONS),
         (Rule::ConflictCheck, "writer", CONFLICTS),
@@ -150,6 +199,14 @@ mod broken_rules {
         (Rule::AdditionReads, "far-mutex", ADDITIONS),
         (Rule::RepeatedVote, "copies", OUTCOMES),
         (Rule::CheckedHome, "unequal-copies", OUTCOMES),
+        (Rule::MirroredWrites, "mirror", CONFLICTS),
+        (Rule::MirroredWrites, "partition", PARTITIONS),
+        (Rule::OriginFloor, "division", CLOSURES),
+        (Rule::ReleaseFloor, "division", CLOSURES),
+        (Rule::SourceDependency, "division", CLOSURES),
+        (Rule::SealedStream, "stale-map", OUTCOMES),
+        (Rule::StripedSpans, "stripes", CONFLICTS),
+        (Rule::HandOverWindow, "stripes", CONFLICTS),
     ];
 
     #[test]

@@ -6,7 +6,8 @@
 use meridian_types::Lsn;
 use stateright::Property;
 
-use super::scenarios::Scenario;
+use super::keys::Item;
+use super::scenarios::{Role, Scenario};
 use super::state::{Committed, Range, Record, State};
 use super::steps::snapshots;
 
@@ -17,6 +18,8 @@ pub const CLOSURES: &str = "I4, I6: a closed timestamp names every commit of its
 pub const OUTCOMES: &str = "I9: a transaction commits at most once, and never by an aborted attempt";
 pub const ADDITIONS: &str =
     "I12: a repeated addition builds on the last write, and its other reads are unchanged";
+pub const PARTITIONS: &str = "R36a: no row is stored in a partition to which it does not belong";
+pub const PHANTOMS: &str = "R36a: a serializable reader of a parent has seen all of its partitions";
 pub const ASSERTIONS: &str = "the assertions of the protocol's code hold";
 
 pub fn always() -> Vec<Property<Scenario>> {
@@ -27,6 +30,8 @@ pub fn always() -> Vec<Property<Scenario>> {
         Property::always(CLOSURES, closed_timestamps_are_true),
         Property::always(OUTCOMES, outcomes_agree),
         Property::always(ADDITIONS, additions_are_exact),
+        Property::always(PARTITIONS, rows_fit_their_partition),
+        Property::always(PHANTOMS, readers_miss_no_partition),
         Property::always(ASSERTIONS, |_, state: &State| !state.has_panicked),
     ]
 }
@@ -35,7 +40,7 @@ fn first_committer_wins(scenario: &Scenario, state: &State) -> bool {
     all_pairs(state, |own, other| {
         let (first, _) = snapshots(state, own.attempt.txn);
         let keys = scenario.programs[own.attempt.txn].keys();
-        let mut keys = keys.filter(|key| own.repeated[*key as usize].is_none());
+        let mut keys = keys.filter(|key| own.repeated.get(*key as usize).is_none_or(Option::is_none));
         other.at <= first || own.at < other.at || !keys.any(|key| scenario.writes(other, key))
     })
 }
@@ -43,7 +48,7 @@ fn first_committer_wins(scenario: &Scenario, state: &State) -> bool {
 fn additions_are_exact(scenario: &Scenario, state: &State) -> bool {
     let commits = state.commits();
     commits.iter().all(|own| {
-        let last_write = |key: Range| {
+        let last_write = |key: Item| {
             let others = commits
                 .iter()
                 .filter(|other| other.attempt != own.attempt && other.at <= own.at);
@@ -51,15 +56,15 @@ fn additions_are_exact(scenario: &Scenario, state: &State) -> bool {
                 .filter(|other| scenario.writes(other, key))
                 .max_by_key(|other| other.at)
         };
-        let is_exact = |key: Range| {
+        let is_exact = |key: Item| {
             own.repeated[key as usize].is_none_or(|number| {
                 last_write(key).is_some_and(|last| last.at < own.at && number == last.number(key) + 1)
             })
         };
         let (first, _) = snapshots(state, own.attempt.txn);
-        let is_unchanged = |key: &Range| last_write(*key).is_none_or(|last| last.at <= first);
+        let is_unchanged = |key: &Item| last_write(*key).is_none_or(|last| last.at <= first);
         let mut reads = scenario.programs[own.attempt.txn].reads.iter();
-        Range::BOTH.into_iter().all(is_exact) && (own.repeated == [None; 2] || reads.all(is_unchanged))
+        [Item::X, Item::Y].into_iter().all(is_exact) && (own.repeated == [None; 2] || reads.all(is_unchanged))
     })
 }
 
@@ -74,7 +79,7 @@ fn commits_are_ordered(_: &Scenario, state: &State) -> bool {
 fn promises_hold(scenario: &Scenario, state: &State) -> bool {
     let is_allowed = |commit: &Committed| {
         let mut votes = state.votes.iter().filter(|vote| vote.attempt == commit.attempt);
-        !scenario.programs[commit.attempt.txn].crosses_ranges()
+        !scenario.programs[commit.attempt.txn].crosses_ranges(commit.attempt.home.0)
             || votes.any(|vote| (vote.lower..=vote.promise).contains(&commit.at))
     };
     state.commits().iter().all(is_allowed)
@@ -88,7 +93,10 @@ fn closed_timestamps_are_true(scenario: &Scenario, state: &State) -> bool {
     state.commits().iter().all(|commit| {
         let mut closed_timestamps = state.closed_timestamps.iter();
         closed_timestamps.all(|closed| {
-            !scenario.writes(commit, closed.range) || commit.at > closed.x || commit.is_within(closed.after)
+            let mut written = scenario.programs[commit.attempt.txn].writes.iter();
+            commit.at > closed.x
+                || commit.is_within(&closed.after)
+                || !written.any(|key| closed.range.has(*key))
         })
     })
 }
@@ -99,6 +107,28 @@ fn outcomes_agree(_: &Scenario, state: &State) -> bool {
             .commits()
             .iter()
             .any(|commit| state.aborted.contains(&commit.attempt))
+}
+
+/// An insertion that sees the new partition puts its row there, and a validation that sees the row
+/// fails. So the row is misplaced only if both commit, and neither has seen the other.
+fn rows_fit_their_partition(scenario: &Scenario, state: &State) -> bool {
+    all_pairs(state, |attach, insert| {
+        (scenario.role(attach), scenario.role(insert)) != (Role::Attaches, Role::Inserts)
+            || has_seen(state, insert, attach)
+            || has_seen(state, attach, insert)
+    })
+}
+
+fn readers_miss_no_partition(scenario: &Scenario, state: &State) -> bool {
+    all_pairs(state, |attach, scan| {
+        (scenario.role(attach), scenario.role(scan)) != (Role::Attaches, Role::Scans)
+            || has_seen(state, scan, attach)
+            || scan.at < attach.at
+    })
+}
+
+fn has_seen(state: &State, own: &Committed, other: &Committed) -> bool {
+    other.at <= snapshots(state, own.attempt.txn).0
 }
 
 /// Whether this holds for any two different commit records, in both orders.
@@ -156,7 +186,7 @@ pub const CLOSED_OVER_A_VOTE: Witness = ("B is closed over a commit in the log o
     };
     let mut commits = state.commits().into_iter();
     commits.any(|commit| {
-        commit.attempt.home.0 == Range::A && scenario.writes(&commit, Range::B) && is_covered(&commit)
+        commit.attempt.home.0 == Range::A && scenario.writes(&commit, Item::Y) && is_covered(&commit)
     })
 });
 
@@ -188,4 +218,35 @@ pub const A_REFRESH: Witness = ("a transaction commits with a later snapshot", |
         .into_iter()
         .map(|commit| snapshots(state, commit.attempt.txn));
     snapshots.any(|(first, start)| first < start)
+});
+
+pub const A_MIRROR_CHECKS: Witness = ("a mirror alone checks a changed version", |scenario, state| {
+    let commits = state.commits();
+    commits.iter().any(|own| {
+        let (program, home) = (&scenario.programs[own.attempt.txn], own.attempt.home.0);
+        let is_alone = !home.has(Item::Version) && !program.crosses_ranges(home);
+        is_alone && commits.iter().any(|change| has_seen(state, own, change))
+    })
+});
+
+pub const AN_HEIR_INHERITS: Witness = ("an heir commits a start below a source's floor", |_, state| {
+    let floor = state[Range::A].end().map(|(_, end)| end.floor);
+    let mut commits = state.commits().into_iter();
+    commits.any(|it| it.attempt.home.0.is_heir() && Some(snapshots(state, it.attempt.txn).1) < floor)
+});
+
+pub const HEIRS_COOPERATE: Witness = ("C commits with a vote of D", |scenario, state| {
+    let mut attempts = state.commits().into_iter().map(|commit| commit.attempt);
+    attempts.any(|it| it.home.0 == Range::C && scenario.programs[it.txn].crosses_ranges(Range::C))
+});
+
+pub const CLOSED_OVER_A_SOURCE: Witness = ("D is closed over a commit in the log of A", |_, state| {
+    let closed = state.closed_timestamps.iter().filter(|it| it.range == Range::D);
+    let x = closed.map(|closed| closed.x).max();
+    let mut commits = state.commits().into_iter();
+    commits.any(|commit| commit.attempt.home.0 == Range::A && Some(commit.at) <= x)
+});
+
+pub const A_VOTE_OUTLASTS_B: Witness = ("B is divided with an open vote", |_, state| {
+    !state[Range::D].owners.is_empty() && state[Range::B].owners[0].code.open_prepares().count() > 0
 });

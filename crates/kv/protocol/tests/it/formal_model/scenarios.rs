@@ -3,28 +3,43 @@
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::invariants::{
-    A_COPY_COMMITS, A_RECORD_IS_LOST, A_REFRESH, A_REPEATS, A_SUCCESSOR_CLOSES, A_SUCCESSOR_COMMITS,
-    ALL_COMMIT, AN_ABORT, B_REPEATS, BOTH_REPEAT, CLOSED_OVER_A_VOTE, TWO_COMMIT, Witness,
+    A_COPY_COMMITS, A_MIRROR_CHECKS, A_RECORD_IS_LOST, A_REFRESH, A_REPEATS, A_SUCCESSOR_CLOSES,
+    A_SUCCESSOR_COMMITS, A_VOTE_OUTLASTS_B, ALL_COMMIT, AN_ABORT, AN_HEIR_INHERITS, B_REPEATS, BOTH_REPEAT,
+    CLOSED_OVER_A_SOURCE, CLOSED_OVER_A_VOTE, HEIRS_COOPERATE, PARTITIONS, PHANTOMS, TWO_COMMIT, Witness,
 };
-use super::state::Range::{A, B};
+use super::keys::Item::{self, LowRows, Marker, Other, Rows, Version, X, Y, Z};
+use super::state::Range::{A, B, D};
 use super::state::{AttemptId, Committed, OwnerId, Range};
 
 /// What a transaction does. It has read all of its keys.
 #[derive(Clone, Copy)]
 pub struct Program {
-    /// The first of them is its home, unless another range is far.
-    pub writes: &'static [Range],
+    /// The range of the first is its home, unless another range is far.
+    pub writes: &'static [Item],
     /// Read for update, or by a serializable transaction.
-    pub checks: &'static [Range],
+    pub checks: &'static [Item],
     pub refresh: Option<Refresh>,
     /// R26: the written keys to which it adds 1.
-    pub adds: &'static [Range],
+    pub adds: &'static [Item],
     /// R26: its other reads, which count only if an addition is repeated.
-    pub reads: &'static [Range],
+    pub reads: &'static [Item],
     /// A range that it does not write, and that is the farthest.
     pub far: Option<Range>,
     /// R22: the program whose id it has.
     pub copy_of: Option<usize>,
+    pub role: Role,
+}
+
+/// R36a: what its statement means, whichever keys its commit names.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Role {
+    Plain,
+    /// It attaches a table with rows, to which `Y` belongs from then on.
+    Attaches,
+    /// It inserts `Y` through the parent.
+    Inserts,
+    /// It is serializable, and reads the whole parent.
+    Scans,
 }
 
 /// Who checks the time between the first snapshot and the start.
@@ -49,19 +64,22 @@ pub struct Scenario {
     /// A range is taken over at most as often as it is named.
     pub takeovers: &'static [Range],
     pub renewals: u8,
+    /// R42: the division may happen.
+    pub divides: bool,
     pub witnesses: &'static [Witness],
 }
 
 impl Program {
-    pub fn keys(&self) -> impl Iterator<Item = Range> {
+    pub fn keys(&self) -> impl Iterator<Item = Item> {
         self.writes.iter().chain(self.checks).copied()
     }
 
-    pub fn crosses_ranges(&self) -> bool {
-        self.writes.len() + self.checks.len() + self.reads.len() > 1
+    /// The one of these ranges that has its first written key.
+    pub fn written_range(&self, [left, right]: [Range; 2]) -> Range {
+        if left.has(self.writes[0]) { left } else { right }
     }
 
-    const fn writing(writes: &'static [Range]) -> Self {
+    const fn writing(writes: &'static [Item]) -> Self {
         Self {
             writes,
             checks: &[],
@@ -70,14 +88,23 @@ impl Program {
             reads: &[],
             far: None,
             copy_of: None,
+            role: Role::Plain,
         }
     }
 
-    const fn adding(self, adds: &'static [Range]) -> Self {
+    const fn with(self, role: Role) -> Self {
+        Self { role, ..self }
+    }
+
+    const fn writing_only(self, writes: &'static [Item]) -> Self {
+        Self { writes, ..self }
+    }
+
+    const fn adding(self, adds: &'static [Item]) -> Self {
         Self { adds, ..self }
     }
 
-    const fn reading(self, reads: &'static [Range]) -> Self {
+    const fn reading(self, reads: &'static [Item]) -> Self {
         Self { reads, ..self }
     }
 
@@ -95,7 +122,7 @@ impl Program {
         }
     }
 
-    const fn checking(self, checks: &'static [Range]) -> Self {
+    const fn checking(self, checks: &'static [Item]) -> Self {
         Self { checks, ..self }
     }
 
@@ -115,7 +142,7 @@ impl Scenario {
         let far = program
             .far
             .filter(|_| !has_copies || is_broken(Rule::CheckedHome));
-        far.unwrap_or(program.writes[0])
+        far.unwrap_or_else(|| program.written_range(Range::FIRST))
     }
 
     pub fn attempt(&self, txn: usize, home: OwnerId) -> AttemptId {
@@ -123,12 +150,18 @@ impl Scenario {
         AttemptId { txn, original, home }
     }
 
-    pub fn writes(&self, commit: &Committed, key: Range) -> bool {
-        self.programs[commit.attempt.txn].writes.contains(&key)
+    /// Whether the commit writes one of these keys.
+    pub fn writes(&self, commit: &Committed, item: Item) -> bool {
+        let mut written = self.programs[commit.attempt.txn].writes.iter();
+        written.any(|own| item.keys().includes(&own.keys()))
+    }
+
+    pub fn role(&self, commit: &Committed) -> Role {
+        self.programs[commit.attempt.txn].role
     }
 }
 
-const PLAIN: Scenario = Scenario {
+pub const PLAIN: Scenario = Scenario {
     name: "",
     programs: &[],
     until: 2,
@@ -136,13 +169,14 @@ const PLAIN: Scenario = Scenario {
     closes: &[],
     takeovers: &[],
     renewals: 0,
+    divides: false,
     witnesses: &[],
 };
 
 /// Two commits across the same ranges, with different homes.
 const CROSSING: Scenario = Scenario {
     name: "crossing",
-    programs: &[Program::writing(&[A, B]), Program::writing(&[B, A])],
+    programs: &[Program::writing(&[X, Y]), Program::writing(&[Y, X])],
     until: 3,
     lead: 1,
     closes: &[A, B],
@@ -153,7 +187,7 @@ const CROSSING: Scenario = Scenario {
 /// A commit across ranges meets a writer at its participant.
 const WRITER: Scenario = Scenario {
     name: "writer",
-    programs: &[Program::writing(&[A, B]), Program::writing(&[B])],
+    programs: &[Program::writing(&[X, Y]), Program::writing(&[Y])],
     until: 3,
     closes: &[B],
     witnesses: &[ALL_COMMIT, AN_ABORT],
@@ -163,7 +197,7 @@ const WRITER: Scenario = Scenario {
 /// The same, but the participant only holds a checked read.
 const READER: Scenario = Scenario {
     name: "reader",
-    programs: &[Program::writing(&[A]).checking(&[B]), Program::writing(&[B])],
+    programs: &[Program::writing(&[X]).checking(&[Y]), Program::writing(&[Y])],
     until: 3,
     takeovers: &[B],
     witnesses: &[ALL_COMMIT, AN_ABORT],
@@ -173,7 +207,7 @@ const READER: Scenario = Scenario {
 /// Both ranges close during a commit. Leases end, and one is renewed.
 const CLOSING: Scenario = Scenario {
     name: "closing",
-    programs: &[Program::writing(&[A, B])],
+    programs: &[Program::writing(&[X, Y])],
     until: 4,
     closes: &[A, B],
     renewals: 1,
@@ -184,7 +218,7 @@ const CLOSING: Scenario = Scenario {
 /// Two writers of one key, and a takeover.
 const TAKEOVER: Scenario = Scenario {
     name: "takeover",
-    programs: &[Program::writing(&[A]), Program::writing(&[A])],
+    programs: &[Program::writing(&[X]), Program::writing(&[X])],
     until: 3,
     takeovers: &[A],
     witnesses: &[ALL_COMMIT, A_SUCCESSOR_COMMITS, A_RECORD_IS_LOST],
@@ -194,7 +228,7 @@ const TAKEOVER: Scenario = Scenario {
 /// The replaced owner goes on closing.
 const OLD_OWNER: Scenario = Scenario {
     name: "old-owner",
-    programs: &[Program::writing(&[A])],
+    programs: &[Program::writing(&[X])],
     until: 4,
     closes: &[A],
     takeovers: &[A],
@@ -205,7 +239,7 @@ const OLD_OWNER: Scenario = Scenario {
 /// The participant is taken over, and closes (R19).
 const LOST_VOTER: Scenario = Scenario {
     name: "lost-voter",
-    programs: &[Program::writing(&[A, B])],
+    programs: &[Program::writing(&[X, Y])],
     closes: &[B],
     takeovers: &[B],
     until: 3,
@@ -216,7 +250,7 @@ const LOST_VOTER: Scenario = Scenario {
 /// The home is taken over while the participant closes.
 const LOST_HOME: Scenario = Scenario {
     name: "lost-home",
-    programs: &[Program::writing(&[A, B])],
+    programs: &[Program::writing(&[X, Y])],
     closes: &[B],
     takeovers: &[A],
     until: 3,
@@ -228,8 +262,8 @@ const LOST_HOME: Scenario = Scenario {
 const REFRESH: Scenario = Scenario {
     name: "refresh",
     programs: &[
-        Program::writing(&[A, B]).refreshed(Refresh::ByOwners),
-        Program::writing(&[B]),
+        Program::writing(&[X, Y]).refreshed(Refresh::ByOwners),
+        Program::writing(&[Y]),
     ],
     until: 3,
     takeovers: &[B],
@@ -241,8 +275,8 @@ const REFRESH: Scenario = Scenario {
 const VALIDATION: Scenario = Scenario {
     name: "validation",
     programs: &[
-        Program::writing(&[B]).refreshed(Refresh::ByStorage),
-        Program::writing(&[A, B]),
+        Program::writing(&[Y]).refreshed(Refresh::ByStorage),
+        Program::writing(&[X, Y]),
     ],
     closes: &[B],
     until: 3,
@@ -254,9 +288,9 @@ const VALIDATION: Scenario = Scenario {
 const THREE: Scenario = Scenario {
     name: "three",
     programs: &[
-        Program::writing(&[A]).checking(&[B]),
-        Program::writing(&[B]).checking(&[A]),
-        Program::writing(&[B]),
+        Program::writing(&[X]).checking(&[Y]),
+        Program::writing(&[Y]).checking(&[X]),
+        Program::writing(&[Y]),
     ],
     until: 3,
     witnesses: &[TWO_COMMIT, AN_ABORT],
@@ -267,8 +301,8 @@ const THREE: Scenario = Scenario {
 const COUNTERS: Scenario = Scenario {
     name: "counters",
     programs: &[
-        Program::writing(&[A, B]).adding(&[A, B]),
-        Program::writing(&[B, A]).adding(&[A, B]),
+        Program::writing(&[X, Y]).adding(&[X, Y]),
+        Program::writing(&[Y, X]).adding(&[X, Y]),
     ],
     witnesses: &[BOTH_REPEAT, AN_ABORT],
     ..PLAIN
@@ -278,8 +312,8 @@ const COUNTERS: Scenario = Scenario {
 const LOST_COUNTER: Scenario = Scenario {
     name: "lost-counter",
     programs: &[
-        Program::writing(&[A, B]).adding(&[B]),
-        Program::writing(&[B]).adding(&[B]),
+        Program::writing(&[X, Y]).adding(&[Y]),
+        Program::writing(&[Y]).adding(&[Y]),
     ],
     takeovers: &[B],
     witnesses: &[B_REPEATS, A_RECORD_IS_LOST],
@@ -290,8 +324,8 @@ const LOST_COUNTER: Scenario = Scenario {
 const MUTEX: Scenario = Scenario {
     name: "mutex",
     programs: &[
-        Program::writing(&[A]).adding(&[A]).reading(&[B]),
-        Program::writing(&[A, B]).adding(&[A]),
+        Program::writing(&[X]).adding(&[X]).reading(&[Y]),
+        Program::writing(&[X, Y]).adding(&[X]),
     ],
     witnesses: &[A_REPEATS, AN_ABORT],
     ..PLAIN
@@ -301,8 +335,8 @@ const MUTEX: Scenario = Scenario {
 const FAR_MUTEX: Scenario = Scenario {
     name: "far-mutex",
     programs: &[
-        Program::writing(&[B]).adding(&[B]).reading(&[A]).far_from(A),
-        Program::writing(&[A, B]).adding(&[B]),
+        Program::writing(&[Y]).adding(&[Y]).reading(&[X]).far_from(A),
+        Program::writing(&[X, Y]).adding(&[Y]),
     ],
     witnesses: &[B_REPEATS, AN_ABORT],
     ..PLAIN
@@ -312,8 +346,8 @@ const FAR_MUTEX: Scenario = Scenario {
 const CHECKED_HOME: Scenario = Scenario {
     name: "checked-home",
     programs: &[
-        Program::writing(&[B]).checking(&[A]).far_from(A),
-        Program::writing(&[A]).checking(&[B]).far_from(B),
+        Program::writing(&[Y]).checking(&[X]).far_from(A),
+        Program::writing(&[X]).checking(&[Y]).far_from(B),
     ],
     until: 3,
     closes: &[B],
@@ -324,7 +358,7 @@ const CHECKED_HOME: Scenario = Scenario {
 /// Two copies of a transaction with different homes (R22).
 const COPIES: Scenario = Scenario {
     name: "copies",
-    programs: &[Program::writing(&[A, B]), Program::writing(&[B, A]).copy_of(0)],
+    programs: &[Program::writing(&[X, Y]), Program::writing(&[Y, X]).copy_of(0)],
     until: 3,
     witnesses: &[A_COPY_COMMITS, AN_ABORT],
     ..PLAIN
@@ -334,13 +368,89 @@ const COPIES: Scenario = Scenario {
 const UNEQUAL_COPIES: Scenario = Scenario {
     name: "unequal-copies",
     programs: &[
-        Program::writing(&[A]).checking(&[B]).far_from(B),
-        Program::writing(&[A]).copy_of(0),
+        Program::writing(&[X]).checking(&[Y]).far_from(B),
+        Program::writing(&[X]).copy_of(0),
     ],
     ..COPIES
 };
 
-pub const SMALL: [Scenario; 18] = [
+/// A schema change meets a writer whose mirror checks the version, and is taken over (R36).
+const MIRROR: Scenario = Scenario {
+    name: "mirror",
+    programs: &[Program::writing(&[Version]), INSERT],
+    until: 3,
+    takeovers: &[B],
+    witnesses: &[A_MIRROR_CHECKS, AN_ABORT],
+    ..PLAIN
+};
+
+/// A key changes its range while both of its owners close (R42).
+const DIVISION: Scenario = Scenario {
+    name: "division",
+    programs: &[Program::writing(&[Z])],
+    until: 3,
+    closes: &[A, D],
+    divides: true,
+    witnesses: &[AN_HEIR_INHERITS, CLOSED_OVER_A_SOURCE],
+    ..PLAIN
+};
+
+/// A request follows the old map to a later owner of a source.
+const STALE_MAP: Scenario = Scenario {
+    name: "stale-map",
+    closes: &[],
+    takeovers: &[A],
+    witnesses: &[ALL_COMMIT, A_RECORD_IS_LOST],
+    ..DIVISION
+};
+
+/// A checked span comes to lie in two ranges, by stripes.
+const STRIPES: Scenario = Scenario {
+    name: "stripes",
+    programs: &[
+        Program::writing(&[X]).checking(&[LowRows]),
+        Program::writing(&[Z]),
+    ],
+    divides: true,
+    witnesses: &[ALL_COMMIT, AN_HEIR_INHERITS, HEIRS_COOPERATE],
+    ..PLAIN
+};
+
+const ATTACH: Program = Program::writing(&[Version, Marker])
+    .checking(&[Rows])
+    .with(Role::Attaches);
+const INSERT: Program = Program::writing(&[Y]).checking(&[Version]).with(Role::Inserts);
+const SCAN: Program = Program::writing(&[Other])
+    .checking(&[Rows, Marker])
+    .with(Role::Scans);
+
+/// A partition is attached beside a writer of the default partition (R36a).
+const PARTITION: Scenario = Scenario {
+    name: "partition",
+    programs: &[ATTACH, INSERT],
+    until: 3,
+    witnesses: &[A_MIRROR_CHECKS, AN_ABORT],
+    ..PLAIN
+};
+
+/// The same beside a serializable reader of the parent.
+const MARKER: Scenario = Scenario {
+    name: "marker",
+    programs: &[ATTACH, SCAN],
+    witnesses: &[ALL_COMMIT, AN_ABORT],
+    ..PLAIN
+};
+
+/// R36a: commits that leave out one key or span, and the invariant that then fails.
+pub const FAULTY: [(&[Program], &str); 5] = [
+    (&[ATTACH.writing_only(&[Marker]), INSERT], PARTITIONS),
+    (&[ATTACH.checking(&[]), INSERT], PARTITIONS),
+    (&[ATTACH, INSERT.checking(&[])], PARTITIONS),
+    (&[ATTACH.writing_only(&[Version]), SCAN], PHANTOMS),
+    (&[ATTACH, SCAN.checking(&[Rows])], PHANTOMS),
+];
+
+pub const SMALL: [Scenario; 24] = [
     COUNTERS,
     LOST_COUNTER,
     MUTEX,
@@ -359,9 +469,15 @@ pub const SMALL: [Scenario; 18] = [
     LOST_HOME,
     REFRESH,
     VALIDATION,
+    MIRROR,
+    DIVISION,
+    STALE_MAP,
+    STRIPES,
+    PARTITION,
+    MARKER,
 ];
 
-pub const LARGE: [Scenario; 3] = [
+pub const LARGE: [Scenario; 5] = [
     Scenario {
         name: "both-lost",
         until: 2,
@@ -378,5 +494,21 @@ pub const LARGE: [Scenario; 3] = [
         takeovers: &[A, A],
         until: 3,
         ..OLD_OWNER
+    },
+    Scenario {
+        name: "divided-mirror",
+        programs: &[
+            Program::writing(&[Version]),
+            Program::writing(&[Z]).checking(&[Version]),
+        ],
+        witnesses: &[A_MIRROR_CHECKS, AN_HEIR_INHERITS, A_VOTE_OUTLASTS_B],
+        ..STRIPES
+    },
+    Scenario {
+        name: "divided-voter",
+        programs: &[Program::writing(&[X, Z, Y])],
+        closes: &[B, D],
+        witnesses: &[CLOSED_OVER_A_SOURCE, HEIRS_COOPERATE, A_VOTE_OUTLASTS_B],
+        ..DIVISION
     },
 ];

@@ -1,5 +1,5 @@
-//! The state of the model: two ranges with one key each, their logs and owners, the transactions,
-//! and what has been said.
+//! The state of the model: the ranges, their logs and owners, the transactions, and what has been
+//! said.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -7,13 +7,17 @@ use std::ops::{Deref, Index, IndexMut};
 use std::sync::Arc;
 
 use meridian_protocol::adjudication::Adjudication;
-use meridian_types::{Attempt, Epoch, Key, Lsn, RangeId, StreamId, Timestamp, TxnId};
+use meridian_types::{Attempt, Epoch, Lsn, RangeId, StreamEnd, StreamId, Timestamp, TxnId};
 
-/// A range, its stream and its only key.
+use super::keys::Item;
+
+/// A range and its stream. A division ends A and B, and begins their heirs C and D.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Range {
     A,
     B,
+    C,
+    D,
 }
 
 /// The owner of a range in an epoch, counted from 1.
@@ -33,7 +37,7 @@ pub struct AttemptId {
 pub struct State {
     pub now: Timestamp,
     pub txns: Vec<Txn>,
-    pub streams: [Stream; 2],
+    pub streams: [Stream; 4],
     /// The sets below are messages. One that was sent may arrive at any time, often, or never.
     pub votes: BTreeSet<Yes>,
     pub raises: BTreeSet<Raised>,
@@ -77,6 +81,8 @@ pub enum Record {
     Lease(Timestamp),
     /// The writes of a transaction in all ranges, with its commit timestamp.
     Commit(AttemptId, Timestamp, Repeated),
+    /// The end of the stream, with its floor.
+    Sealed(OwnerId, Timestamp),
 }
 
 /// R26: by range, the number that has replaced the transaction's own.
@@ -120,7 +126,7 @@ pub struct Closed {
     pub range: Range,
     pub x: Timestamp,
     /// By range.
-    pub after: [Lsn; 2],
+    pub after: [Lsn; 4],
 }
 
 /// A commit record in a log.
@@ -133,10 +139,13 @@ pub struct Committed {
 }
 
 impl Range {
-    pub const BOTH: [Self; 2] = [Self::A, Self::B];
+    pub const ALL: [Self; 4] = [Self::A, Self::B, Self::C, Self::D];
+    pub const FIRST: [Self; 2] = [Self::A, Self::B];
+    pub const HEIRS: [Self; 2] = [Self::C, Self::D];
 
+    /// The other range of its map.
     pub fn other(self) -> Self {
-        Self::BOTH[1 - self as usize]
+        Self::ALL[self as usize ^ 1]
     }
 
     pub fn id(self) -> RangeId {
@@ -147,8 +156,22 @@ impl Range {
         StreamId(self as u64 + 1)
     }
 
-    pub fn key(self) -> Key {
-        Key(["a", "b"][self as usize].into())
+    pub fn is_heir(self) -> bool {
+        self >= Self::C
+    }
+}
+
+impl Stream {
+    /// Who has sealed it, and how it ends.
+    pub fn end(&self) -> Option<(OwnerId, StreamEnd)> {
+        let mut records = (1..).map(Lsn).zip(&self.log);
+        records.find_map(|(last, record)| {
+            let Record::Sealed(owner, floor) = *record else {
+                return None;
+            };
+            let barred = BTreeSet::new();
+            Some((owner, StreamEnd { floor, last, barred }))
+        })
     }
 }
 
@@ -171,12 +194,12 @@ pub fn own_number(txn: usize) -> i64 {
 
 impl Committed {
     /// What it writes for this key.
-    pub fn number(&self, key: Range) -> i64 {
+    pub fn number(&self, key: Item) -> i64 {
         self.repeated[key as usize].unwrap_or(own_number(self.attempt.txn))
     }
 
-    /// Whether it lies at or before these positions of the two streams.
-    pub fn is_within(&self, positions: [Lsn; 2]) -> bool {
+    /// Whether it lies at or before these positions of the streams.
+    pub fn is_within(&self, positions: &[Lsn]) -> bool {
         self.lsn <= positions[self.attempt.home.0 as usize]
     }
 }
@@ -191,7 +214,7 @@ impl State {
         OwnerId(range, self[range].owners.len())
     }
 
-    /// The commits in both logs, each log in order.
+    /// The commits in all logs, each log in order.
     pub fn commits(&self) -> Vec<Committed> {
         let mut commits = Vec::new();
         for stream in &self.streams {

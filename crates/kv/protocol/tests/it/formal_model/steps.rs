@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use meridian_protocol::adjudication::{
     Additions, Adjudication, AdjudicationLimits, AttemptAnswer, AttemptEnd, CommitExtras, CommitRequest,
-    Decision, EarlierCheck, HomeRequest, HomeStep, Opening, PrepareTerms, Refusal, Vote, VotedAdditions,
+    Decision, EarlierCheck, HandedOver, HomeRequest, HomeStep, Opening, PrepareTerms, Refusal, Vote,
+    VotedAdditions,
 };
 use meridian_protocol::closing::{Closure, FeedGate};
 use meridian_protocol::lease::{Lease, LeasePolicy};
@@ -13,12 +14,13 @@ use meridian_protocol::outcomes::Commits;
 use meridian_protocol::takeover::RecoveredLog;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{
-    Addition, AtomicOperation, Epoch, Interval, KeyRange, Lsn, NumberEncoding, Timestamp, Write,
+    Addition, AtomicOperation, Epoch, Interval, Lsn, NumberEncoding, RangeMap, Timestamp, Write,
 };
 
+use super::keys::divided_map;
 use super::scenarios::{Refresh, Scenario};
 use super::state::{
-    AttemptId, Closed, Hashed, Owner, OwnerId, Raised, Range, Record, State, Stream, Txn, Yes, own_number,
+    AttemptId, Closed, Committed, Hashed, Owner, OwnerId, Raised, Range, Record, State, Txn, Yes, own_number,
 };
 
 const TICK: Duration = Duration::from_nanos(1);
@@ -62,6 +64,12 @@ pub enum Step {
     },
     /// R19: the answer arrives.
     Raised(Raised),
+    /// R42: a source of the division commits its last record, behind those in flight.
+    Seal(Range),
+    /// R42: the heirs open, with or without the recent writes of their sources.
+    Divide {
+        inherits: bool,
+    },
 }
 
 impl Scenario {
@@ -69,7 +77,7 @@ impl Scenario {
         let mut state = State {
             now: Timestamp(1),
             txns: vec![Txn::New; self.programs.len()],
-            streams: [Stream::default(), Stream::default()],
+            streams: Default::default(),
             votes: Default::default(),
             raises: Default::default(),
             closed_timestamps: Default::default(),
@@ -77,7 +85,7 @@ impl Scenario {
             renewals: 0,
             has_panicked: false,
         };
-        Range::BOTH
+        Range::FIRST
             .into_iter()
             .for_each(|range| take_over(&mut state, range));
         state
@@ -102,8 +110,14 @@ impl Scenario {
                 steps.push(Step::Raised(*answer));
             }
         }
-        for range in Range::BOTH {
-            self.steps_of_range(state, range, steps);
+        for range in Range::ALL {
+            if !state[range].owners.is_empty() {
+                self.steps_of_range(state, range, steps);
+            }
+        }
+        if self.divides && state[Range::C].owners.is_empty() {
+            steps.extend(Range::FIRST.map(Step::Seal));
+            steps.extend([false, true].map(|inherits| Step::Divide { inherits }));
         }
     }
 
@@ -112,17 +126,22 @@ impl Scenario {
         match (state.txns[txn], program.refresh) {
             (Txn::New, _) => steps.push(Step::Begin(txn)),
             (Txn::Reading { .. }, Some(Refresh::ByStorage)) => {
-                let [a, b] = Range::BOTH.map(|range| state[range].log.len() as u64);
+                let [a, b] = Range::FIRST.map(|range| state[range].log.len() as u64);
                 let applied = (1..=a).flat_map(|a| (1..=b).map(move |b| [Lsn(a), Lsn(b)]));
                 steps.extend(applied.map(|applied| Step::Validate(txn, applied)));
             }
             (Txn::Reading { .. }, _) => steps.push(Step::Refresh(txn)),
             // It tries every owner that its home has had, in any order and as often as it likes.
             (Txn::Committing { .. }, _) => {
-                for home in state.owners(self.home(txn)) {
+                // R22: it turns to an heir only if no source has committed it.
+                let is_old = |it: &Committed| it.attempt.txn == txn && !it.attempt.home.0.is_heir();
+                let may_move = self.divides && !state.commits().iter().any(is_old);
+                let heir = may_move.then(|| program.written_range(Range::HEIRS));
+                let homes = heir.into_iter().chain([self.home(txn)]);
+                for home in homes.flat_map(|range| state.owners(range)) {
                     let attempt = self.attempt(txn, home);
                     steps.push(Step::Request(attempt));
-                    if program.crosses_ranges() {
+                    if program.crosses_ranges(home.0) {
                         steps_across_ranges(state, attempt, steps);
                     }
                 }
@@ -195,7 +214,7 @@ impl Scenario {
                 let Closure { x, after, .. } =
                     state[owner].code.change(|code| code.close(now, self.lead()))?;
                 let lsn_in = |range: Range| after.iter().find(|(stream, _)| *stream == range.stream());
-                let after = Range::BOTH.map(|range| lsn_in(range).map_or(Lsn(0), |(_, lsn)| *lsn));
+                let after = Range::ALL.map(|range| lsn_in(range).map_or(Lsn(0), |(_, lsn)| *lsn));
                 note_closed_ts(
                     state,
                     Closed {
@@ -229,6 +248,8 @@ impl Scenario {
                 // Another copy of it would change nothing.
                 state.raises.remove(&answer);
             }
+            Step::Seal(range) => seal(state, range)?,
+            Step::Divide { inherits } => divide(state, inherits)?,
         }
         Some(())
     }
@@ -240,7 +261,7 @@ impl Scenario {
         let (now, home) = (clock(state), attempt.home);
         let (additions, participants) = (self.additions(attempt.txn, home.0), &[home.0.other().stream()]);
         let decided = self.deliver(state, attempt, home, |code, prepare| {
-            if !self.programs[attempt.txn].crosses_ranges() {
+            if !self.programs[attempt.txn].crosses_ranges(home.0) {
                 return match code.decide_with_additions(
                     &prepare,
                     &additions.unwrap_or_default(),
@@ -265,7 +286,7 @@ impl Scenario {
             }
         });
         if let Some((commit, repeated)) = decided {
-            let repeated = Range::BOTH.map(|range| number_of(range, &repeated));
+            let repeated = Range::FIRST.map(|range| number_of(range, &repeated));
             append(state, home, Record::Commit(attempt, commit, repeated));
         }
     }
@@ -304,7 +325,7 @@ impl Scenario {
         } = yes;
         let (now, from) = (clock(state), attempt.home.0.other());
         let write = |number: i64| Write {
-            key: from.key(),
+            key: from.counter().key(),
             value: Some(number.to_string().into()),
         };
         let added = self.has_additions(attempt.txn).then(|| {
@@ -334,7 +355,7 @@ impl Scenario {
     fn additions(&self, txn: usize, range: Range) -> Option<Additions> {
         let program = &self.programs[txn];
         let addition = Addition {
-            key: range.key(),
+            key: range.counter().key(),
             prefix: 0,
             suffix: 0,
             encoding: NumberEncoding::Text,
@@ -345,9 +366,12 @@ impl Scenario {
         };
         let write = (addition, own_number(txn).to_string().into());
         self.has_additions(txn).then(|| Additions {
-            writes: Vec::from_iter(program.adds.contains(&range).then_some(write)),
+            writes: Vec::from_iter(program.adds.contains(&range.counter()).then_some(write)),
             reads: Some(Vec::from_iter(
-                program.reads.contains(&range).then(|| range.key()),
+                program
+                    .reads
+                    .contains(&range.counter())
+                    .then(|| range.counter().key()),
             )),
         })
     }
@@ -362,17 +386,11 @@ impl Scenario {
     ) -> R {
         let (program, range) = (&self.programs[attempt.txn], owner.0);
         let (first, start) = snapshots(state, attempt.txn);
-        let written = Vec::from_iter(program.writes.contains(&range).then(|| range.key()));
-        let reads = Vec::from_iter(
-            program
-                .checks
-                .contains(&range)
-                .then(|| KeyRange::point(range.key())),
-        );
+        let (written, reads) = program.part(range);
         let earlier = Vec::from_iter(
             (program.refresh == Some(Refresh::ByOwners)).then(|| EarlierCheck {
                 since: first,
-                keys: vec![range.key()],
+                keys: written.clone(),
                 ranges: Vec::new(),
             }),
         );
@@ -397,22 +415,22 @@ impl Scenario {
         let Txn::Reading { first } = state.txns[txn] else {
             return false;
         };
-        let by_stream = |lsns: [Lsn; 2]| Range::BOTH.map(|range| (range.stream(), lsns[range as usize]));
+        let by_stream = |lsns: &[Lsn]| Range::FIRST.map(|range| (range.stream(), lsns[range as usize]));
         let counts = |closed: &Closed| {
             let closed_ts = Closure {
                 range: closed.range.id(),
                 epoch: Epoch(1),
                 x: closed.x,
-                after: by_stream(closed.after).to_vec(),
+                after: by_stream(&closed.after).to_vec(),
             };
-            FeedGate::new(by_stream(applied)).offer(closed_ts).is_some()
+            FeedGate::new(by_stream(&applied)).offer(closed_ts).is_some()
         };
         self.programs[txn].keys().all(|key| {
             let mut closed_timestamps = state.closed_timestamps.iter();
             let is_closed = closed_timestamps
-                .any(|closed| closed.range == key && closed.x >= state.now && counts(closed));
+                .any(|closed| closed.range.has(key) && closed.x >= state.now && counts(closed));
             let has_changed = state.commits().iter().any(|commit| {
-                commit.is_within(applied)
+                commit.is_within(&applied)
                     && self.writes(commit, key)
                     && first < commit.at
                     && commit.at <= state.now
@@ -441,7 +459,7 @@ fn steps_across_ranges(state: &State, attempt: AttemptId, steps: &mut Vec<Step>)
     }
     for voter in state.owners(home.0.other()) {
         steps.push(Step::Prepare(attempt, voter));
-        if state[voter].code.open_prepare(&name).is_some() {
+        if state[voter].code.open_prepare(&name).is_some() && state[voter.0].end().is_none() {
             steps.extend(state.owners(home.0).map(|asked| Step::Resolve {
                 attempt,
                 voter,
@@ -454,7 +472,7 @@ fn steps_across_ranges(state: &State, attempt: AttemptId, steps: &mut Vec<Step>)
 fn number_of(range: Range, repeated: &[Write]) -> Option<i64> {
     let value = repeated
         .iter()
-        .find(|write| write.key == range.key())?
+        .find(|write| write.key == range.counter().key())?
         .value
         .as_ref()?;
     Some(NumberEncoding::Text.decode(value)?.0)
@@ -534,12 +552,47 @@ fn resolve(state: &mut State, attempt: AttemptId, voter: OwnerId, asked: OwnerId
 /// Keeps only the closed timestamps that no other one implies.
 fn note_closed_ts(state: &mut State, new: Closed) {
     let implies = |a: &Closed, b: &Closed| {
-        a.range == b.range && a.x >= b.x && a.after[0] <= b.after[0] && a.after[1] <= b.after[1]
+        a.range == b.range && a.x >= b.x && a.after.iter().zip(&b.after).all(|(a, b)| a <= b)
     };
     if !state.closed_timestamps.iter().any(|old| implies(old, &new)) {
         state.closed_timestamps.retain(|old| !implies(&new, old));
         state.closed_timestamps.insert(new);
     }
+}
+
+/// The owner gives up the attempts that wait for votes first, but may keep open votes of its own.
+fn seal(state: &mut State, range: Range) -> Option<()> {
+    let (owner, stream) = (state.last_owner(range), &state[range]);
+    if stream.end().is_some() || !stream.in_flight.is_empty() || state[owner].code.waiting_homes() > 0 {
+        return None;
+    }
+    let (floor, _) = state[owner].code.change(Adjudication::release);
+    append(state, owner, Record::Sealed(owner, floor));
+    persist(state, range);
+    Some(())
+}
+
+/// `None` until both sources have ended.
+fn last_map(state: &State) -> Option<RangeMap> {
+    Some(divided_map([state[Range::A].end()?.1, state[Range::B].end()?.1]))
+}
+
+fn divide(state: &mut State, inherits: bool) -> Option<()> {
+    let sources = [state[Range::A].end()?, state[Range::B].end()?];
+    for heir in Range::HEIRS {
+        take_over(state, heir);
+        if inherits {
+            let mut inherited = HandedOver::default();
+            for (source, end) in &sources {
+                let sealed = state[*source].code.hand_over(usize::MAX);
+                inherited.add_source(&sealed, end.last, source.0.known_keys().own, &heir.known_keys());
+            }
+            state[OwnerId(heir, 1)]
+                .code
+                .change(|code| code.inherit(&inherited));
+        }
+    }
+    Some(())
 }
 
 /// A new owner fences the stream, reads its log, and commits `Opened`.
@@ -551,11 +604,13 @@ fn take_over(state: &mut State, range: Range) {
             ..AdjudicationLimits::default()
         },
     );
+    let reshaping = last_map(state).map(|map| map.reshaping).unwrap_or_default();
     let stream = &mut state[range];
     let (mut recovered, mut commits) = (RecoveredLog::default(), Commits::new(limits.outcomes));
     for (lsn, record) in (1..).map(Lsn).zip(&stream.log) {
         match *record {
             Record::Lease(end) => recovered.on_lease(lsn, end),
+            Record::Sealed(_, floor) => recovered.on_released(lsn, floor),
             Record::Commit(attempt, commit, _) => {
                 recovered.on_commit(lsn, commit);
                 commits.push(attempt.name().txn, commit, lsn);
@@ -566,18 +621,31 @@ fn take_over(state: &mut State, range: Range) {
         length: LEASE,
         idle_after: Duration::MAX,
     };
+    let origin = reshaping.origins.get(&range.stream());
+    let origin = origin.filter(|_| !is_broken(Rule::OriginFloor));
+    let floor = recovered
+        .floor()
+        .max(origin.map_or(Timestamp::ZERO, |origin| origin.floor));
     let opening = Opening {
         range: range.id(),
         stream: range.stream(),
         epoch: Epoch(stream.owners.len() as u64 + 1),
-        floor: recovered.floor(),
-        lease_end: Lease::opening_end(policy, recovered.floor(), now),
+        floor,
+        lease_end: Lease::opening_end(policy, floor, now),
         opened: recovered.last.next(),
         outcome_low: Timestamp::ZERO,
     };
     let mut code = Adjudication::open(opening, limits).with_streams([range.other().stream()]);
     if !is_broken(Rule::OutcomesRecovered) {
         code.recover_commits(commits);
+    }
+    for (ended, retired) in &reshaping.retired {
+        if range.is_heir() && !is_broken(Rule::SourceDependency) {
+            code.note_dependency(*ended, retired.last);
+        }
+    }
+    if stream.end().is_some() && !is_broken(Rule::SealedStream) {
+        code.seal_stream();
     }
     stream.in_flight.clear();
     stream.log.push(Record::Lease(opening.lease_end));

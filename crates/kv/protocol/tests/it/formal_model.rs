@@ -15,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
-use scenarios::{LARGE, PLAIN, SMALL, Scenario};
+use scenarios::{ADDING_COPIES, LARGE, PLAIN, SMALL, Scenario};
 use state::State;
 use steps::Step;
 
@@ -144,7 +144,7 @@ fn small_lock_scenarios_keep_all_invariants() {
 
 #[test]
 #[ignore = "slow: `.ci/run model` runs it"]
-fn large_lock_scenarios_wait_in_a_cycle_only_with_four_lockers() {
+fn large_lock_scenarios_keep_all_invariants_except_in_the_known_cycle() {
     locks::LARGE.into_iter().for_each(check_locks);
     expect_violation(&search("queue-cycle", locks::QUEUE_CYCLE), locks::PROGRESS);
 }
@@ -157,6 +157,15 @@ fn faulty_lockers_and_statements_give_counterexamples() {
     for (programs, invariant) in scenarios::FAULTY {
         expect_violation(&search("faulty", Scenario { programs, ..PLAIN }), invariant);
     }
+}
+
+#[test]
+fn faulty_voters_add_to_a_value_that_never_committed() {
+    let scenario = Scenario {
+        mistakes_answers: true,
+        ..ADDING_COPIES
+    };
+    expect_violation(&search("faulty", scenario), invariants::ADDITIONS);
 }
 
 #[cfg(feature = "mutation")]

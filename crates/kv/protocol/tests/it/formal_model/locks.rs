@@ -187,7 +187,8 @@ impl Locking {
             };
             table.apply(&request, |_| Timestamp::ZERO);
         }
-        let entry = |it: &LockerRequest| (it.locker.session as usize - 1, it.action == LockAction::Renew);
+        let index = |locker: LockerId| usize::try_from(locker.session - 1).expect("few sessions");
+        let entry = |it: &LockerRequest| (index(it.locker), it.action == LockAction::Renew);
         state.tables[range] = table.hand_over().iter().map(entry).collect();
         state.tables[range].sort_by_key(|(session, is_held)| (!is_held, is_held.then_some(*session)));
     }
@@ -291,7 +292,7 @@ impl Model for Locking {
         ];
         if self.is_weak(0) {
             properties.push(Property::sometimes(
-                "a weak lock moves past a waiter",
+                "a weak lock moves while another lock waits",
                 |_, state: &Locks| {
                     let places = (0..state.tables.len()).filter(|range| state.holds(0, *range));
                     places.count() == 2 && state.waiters().next().is_some()

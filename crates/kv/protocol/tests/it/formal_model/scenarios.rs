@@ -66,6 +66,8 @@ pub struct Scenario {
     pub renewals: u8,
     /// R42: the division may happen.
     pub divides: bool,
+    /// A fault: a voter takes the answer to its question for an announcement (R26).
+    pub mistakes_answers: bool,
     pub witnesses: &'static [Witness],
 }
 
@@ -170,6 +172,7 @@ pub const PLAIN: Scenario = Scenario {
     takeovers: &[],
     renewals: 0,
     divides: false,
+    mistakes_answers: false,
     witnesses: &[],
 };
 
@@ -374,6 +377,19 @@ const UNEQUAL_COPIES: Scenario = Scenario {
     ..COPIES
 };
 
+/// A further run (R22a) adds to another counter than the first, whose vote a third adder meets
+/// (R26). With equal keys, the open vote would keep the further run from committing.
+pub const ADDING_COPIES: Scenario = Scenario {
+    name: "adding-copies",
+    programs: &[
+        Program::writing(&[X, Y]).adding(&[Y]),
+        Program::writing(&[X]).adding(&[X]).copy_of(0),
+        Program::writing(&[Y]).adding(&[Y]),
+    ],
+    witnesses: &[A_COPY_COMMITS, B_REPEATS],
+    ..PLAIN
+};
+
 /// A schema change meets a writer whose mirror checks the version, and is taken over (R36).
 const MIRROR: Scenario = Scenario {
     name: "mirror",
@@ -450,7 +466,7 @@ pub const FAULTY: [(&[Program], &str); 5] = [
     (&[ATTACH, SCAN.checking(&[Rows])], PHANTOMS),
 ];
 
-pub const SMALL: [Scenario; 24] = [
+pub const SMALL: [Scenario; 25] = [
     COUNTERS,
     LOST_COUNTER,
     MUTEX,
@@ -458,6 +474,7 @@ pub const SMALL: [Scenario; 24] = [
     CHECKED_HOME,
     COPIES,
     UNEQUAL_COPIES,
+    ADDING_COPIES,
     THREE,
     CROSSING,
     WRITER,

@@ -1,5 +1,5 @@
-//! The steps of the protocol: when each can happen, and what it does. Every decision is made by
-//! the code that ships; this file only carries requests, answers and records.
+//! The steps of the protocol: when each can happen, and what it does. The code that ships makes the
+//! decisions. This file carries requests, answers and records, and opens and seals the streams.
 
 use std::time::Duration;
 
@@ -49,6 +49,8 @@ pub enum Step {
         attempt: AttemptId,
         voter: OwnerId,
         asked: OwnerId,
+        /// R26: the home announces the commit of this very attempt. Otherwise the voter has asked.
+        is_announced: bool,
     },
     /// The oldest record in flight reaches a majority of the journal nodes.
     Persist(Range),
@@ -66,7 +68,7 @@ pub enum Step {
     Raised(Raised),
     /// R42: a source of the division commits its last record, behind those in flight.
     Seal(Range),
-    /// R42: the heirs open, with or without the recent writes of their sources.
+    /// R42: the heirs open, both with or both without the recent writes of their sources.
     Divide {
         inherits: bool,
     },
@@ -142,9 +144,36 @@ impl Scenario {
                     let attempt = self.attempt(txn, home);
                     steps.push(Step::Request(attempt));
                     if program.crosses_ranges(home.0) {
-                        steps_across_ranges(state, attempt, steps);
+                        self.steps_across_ranges(state, attempt, steps);
                     }
                 }
+            }
+        }
+    }
+
+    fn steps_across_ranges(&self, state: &State, attempt: AttemptId, steps: &mut Vec<Step>) {
+        let (name, home) = (attempt.name(), attempt.home);
+        if state[home].code.is_waiting(&name) {
+            steps.push(Step::GiveUp(attempt));
+        }
+        for voter in state.owners(home.0.other()) {
+            steps.push(Step::Prepare(attempt, voter));
+            if state[voter].code.open_prepare(&name).is_none() || state[voter.0].end().is_some() {
+                continue;
+            }
+            let resolve = |asked, is_announced| Step::Resolve {
+                attempt,
+                voter,
+                asked,
+                is_announced,
+            };
+            steps.extend(
+                state
+                    .owners(home.0)
+                    .map(|asked| resolve(asked, self.mistakes_answers)),
+            );
+            if state.commits().iter().any(|commit| commit.attempt == attempt) {
+                steps.push(resolve(home, true));
             }
         }
     }
@@ -203,7 +232,8 @@ impl Scenario {
                 attempt,
                 voter,
                 asked,
-            } => resolve(state, attempt, voter, asked)?,
+                is_announced,
+            } => resolve(state, attempt, voter, asked, is_announced)?,
             Step::Persist(range) => persist(state, range),
             Step::Renew(range) => {
                 let (owner, end) = (state.last_owner(range), state.now.saturating_add(LEASE));
@@ -452,23 +482,6 @@ impl Scenario {
     }
 }
 
-fn steps_across_ranges(state: &State, attempt: AttemptId, steps: &mut Vec<Step>) {
-    let (name, home) = (attempt.name(), attempt.home);
-    if state[home].code.is_waiting(&name) {
-        steps.push(Step::GiveUp(attempt));
-    }
-    for voter in state.owners(home.0.other()) {
-        steps.push(Step::Prepare(attempt, voter));
-        if state[voter].code.open_prepare(&name).is_some() && state[voter.0].end().is_none() {
-            steps.extend(state.owners(home.0).map(|asked| Step::Resolve {
-                attempt,
-                voter,
-                asked,
-            }));
-        }
-    }
-}
-
 fn number_of(range: Range, repeated: &[Write]) -> Option<i64> {
     let value = repeated
         .iter()
@@ -525,20 +538,22 @@ fn persist(state: &mut State, range: Range) {
     }
 }
 
-fn resolve(state: &mut State, attempt: AttemptId, voter: OwnerId, asked: OwnerId) -> Option<()> {
+fn resolve(
+    state: &mut State,
+    attempt: AttemptId,
+    voter: OwnerId,
+    asked: OwnerId,
+    is_announced: bool,
+) -> Option<()> {
     let (name, (_, start), now) = (attempt.name(), snapshots(state, attempt.txn), clock(state));
     let end = match state[asked]
         .code
         .change(|code| code.attempt_outcome(&name, start, now))
     {
-        AttemptAnswer::Committed { commit, lsn } if lsn <= state[asked].committed => {
-            let log = &state[asked.0].log;
-            let is_own = |record: &Record| matches!(record, Record::Commit(own, ..) if *own == attempt);
-            match log.iter().any(is_own) {
-                true => AttemptEnd::Decided { commit, lsn },
-                false => AttemptEnd::Committed { commit, lsn },
-            }
-        }
+        AttemptAnswer::Committed { commit, lsn } if lsn <= state[asked].committed => match is_announced {
+            true => AttemptEnd::Decided { commit, lsn },
+            false => AttemptEnd::Committed { commit, lsn },
+        },
         AttemptAnswer::Aborted => AttemptEnd::Aborted,
         _ => return None,
     };
@@ -640,7 +655,7 @@ fn take_over(state: &mut State, range: Range) {
         code.recover_commits(commits);
     }
     for (ended, retired) in &reshaping.retired {
-        if range.is_heir() && !is_broken(Rule::SourceDependency) {
+        if *ended != range.stream() && !is_broken(Rule::SourceDependency) {
             code.note_dependency(*ended, retired.last);
         }
     }

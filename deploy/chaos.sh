@@ -62,7 +62,7 @@ if [[ -z ${KV_CLI:-} ]]; then
     KV_CLI=${CARGO_TARGET_DIR:-$root/target}/release/kv-cli
 fi
 
-# Four ranges instead of two, alternating between north and south. They divide the keys that the
+# Four ranges instead of three, alternating between north and south. They divide the keys that the
 # clients use, so most transactions cross ranges.
 awk '
     /^\[\[cluster.range\]\]/ { skipping = 1; next }

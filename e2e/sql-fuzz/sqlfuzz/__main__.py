@@ -29,6 +29,8 @@ def main() -> int:
         closing(Server(arguments.postgres)) as postgres,
         closing(Server(arguments.meridian)) as meridian,
     ):
+        # PostgreSQL can prune a default partition with rows if a sibling can have none.
+        postgres.require("SET enable_partition_pruning = off")
         fuzzer = Fuzzer(postgres, meridian, MODES)
         for seed in range(arguments.first, arguments.last + 1):
             try:

@@ -64,8 +64,6 @@ class Server:
         self._require_connection("connecting")
         self.require(
             f"SET search_path = {self._schema}; SET timezone = 'UTC'; SET jit = off;"
-            # PostgreSQL can prune a default partition with rows if a sibling can have none.
-            "SET enable_partition_pruning = off;"
             "SET client_encoding = 'UTF8'; SET statement_timeout = '60s'"
         )
         self.require(f"CREATE ROLE {self._schema}")

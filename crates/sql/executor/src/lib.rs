@@ -124,14 +124,14 @@ pub use locks::exports::ExportedSnapshot;
 pub use locks::{
     Candidates, Demand, Handling, HeldLocks, LockedRow, LockedTable, Locking, Locks, MAX_MARKED_ROWS,
     NeededLocks, Place, Premises, Reference, SchemaLock, TableUse, Tenure, Waiting, blind_insert,
-    has_firm_locks, lock_on, locked_sequence, sequence_lock, table_lock, wait_event,
+    has_firm_locks, lock_on, lock_timeout, locked_sequence, sequence_lock, table_lock, wait_event,
 };
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
 pub use monitoring::StatisticsSnapshot;
 pub use packer::RowPacker;
-pub use partitions::Router;
+pub use partitions::{Router, prunes_partitions};
 pub use replica::{Replica, RowChange, Tuple};
 pub use routines::Routines;
 pub use rows::{Entry, add_labels, append_entries, entries, rest_of_key, row_key};

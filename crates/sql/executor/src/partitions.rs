@@ -26,6 +26,7 @@ use meridian_sql_types::{Datum, Oid};
 
 pub(crate) use self::leaf_scan::LeafScan;
 pub(crate) use self::pruning::Pruner;
+pub use self::pruning::prunes_partitions;
 pub use self::routing::Router;
 pub(crate) use self::write::Partitions;
 use crate::rows::row_key;

@@ -559,7 +559,8 @@ impl HeldLocks {
     }
 }
 
-pub(crate) fn lock_timeout() -> SqlError {
+/// The error of a wait that has lasted for `lock_timeout`.
+pub fn lock_timeout() -> SqlError {
     SqlError::new(
         state::LOCK_NOT_AVAILABLE,
         "canceling statement due to lock timeout",

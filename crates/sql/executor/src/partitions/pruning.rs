@@ -101,7 +101,11 @@ impl Pruner {
         conditions: &Conditions,
         env: &'e Env,
     ) -> SqlResult<Vec<&'e Table>> {
-        let Some(found) = self.matching(parent, &self.router.key_of(parent, env)?, conditions, env)? else {
+        let found = match prunes_partitions(env) {
+            true => self.matching(parent, &self.router.key_of(parent, env)?, conditions, env)?,
+            false => None,
+        };
+        let Some(found) = found else {
             return Ok(env.catalog.partitions(parent.oid));
         };
         let mut tables = Vec::from_iter(found.into_iter().filter_map(|oid| env.catalog.table(oid)));
@@ -134,6 +138,11 @@ impl Pruner {
         }
         Ok(found)
     }
+}
+
+/// Whether scans leave out partitions. Each execution asks, so no plan depends on the answer.
+pub fn prunes_partitions(env: &Env) -> bool {
+    env.context.settings.is_on("enable_partition_pruning")
 }
 
 /// A reference to a column may have a wider type than the column.

@@ -162,4 +162,21 @@ async fn a_scan_shows_the_partitions_that_remain() {
     let json = rows(&client, "EXPLAIN (FORMAT JSON) SELECT * FROM t WHERE n = 3").await;
     let json: serde_json::Value = serde_json::from_str(&json.concat()).unwrap();
     assert_eq!(json[0]["Plan"]["Partitions"], "1 of 10 (t3)");
+
+    // The plan of `q` is cached before the setting changes.
+    let prepare = "CREATE UNIQUE INDEX ON t (n); INSERT INTO t VALUES (3), (4);
+        SET plan_cache_mode = force_generic_plan; PREPARE q AS SELECT * FROM t WHERE n = $1";
+    rows(&client, prepare).await;
+    for (setting, shown) in [("on", "1 of 10"), ("off", "10 of 10"), ("on", "1 of 10")] {
+        rows(&client, &format!("SET enable_partition_pruning = {setting}")).await;
+        assert_eq!(rows(&client, "EXECUTE q(3)").await, ["3"]);
+        let plan = rows(&client, "EXPLAIN EXECUTE q(3)").await.concat();
+        assert!(plan.contains(&format!("Partitions: {shown}")), "{plan}");
+        let late = rows(
+            &client,
+            "EXPLAIN SELECT * FROM t WHERE n = (SELECT max(n) FROM t1)",
+        )
+        .await;
+        assert_eq!(late.concat().contains("Further Pruning"), setting == "on");
+    }
 }

@@ -109,7 +109,7 @@ pub static SETTINGS: &[Setting] = &[
     switch("enable_nestloop", "on"),
     switch("enable_parallel_append", "on").hint(),
     switch("enable_parallel_hash", "on").hint(),
-    switch("enable_partition_pruning", "on").hint(),
+    switch("enable_partition_pruning", "on"),
     switch("enable_partitionwise_aggregate", "off").hint(),
     switch("enable_partitionwise_join", "off").hint(),
     switch("enable_seqscan", "on"),

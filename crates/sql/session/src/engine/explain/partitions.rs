@@ -1,6 +1,6 @@
 //! What EXPLAIN says about the partitions that a scan reads.
 
-use meridian_sql_executor::ExecutionContext;
+use meridian_sql_executor::{ExecutionContext, prunes_partitions};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::plan::{Conditions, Plan, TableScan};
 
@@ -40,7 +40,7 @@ pub(super) fn notes(plan: &Plan, run: &ExecutionContext, env: &Env) -> Vec<(&'st
     if scan
         .partitions
         .as_ref()
-        .is_some_and(|planned| prunes_later(&planned.conditions))
+        .is_some_and(|planned| prunes_partitions(env) && prunes_later(&planned.conditions))
     {
         notes.push(("Further Pruning", "while it runs".to_owned()));
     }

@@ -4,7 +4,7 @@ use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Parallel};
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::{self, RoutineOption};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::invalid;
 use crate::Ddl;
@@ -60,7 +60,7 @@ impl Ddl<'_> {
                 RoutineOption::As(_) | RoutineOption::Language(_) => {}
                 RoutineOption::SecurityDefiner(is_definer) => routine.is_security_definer = *is_definer,
                 RoutineOption::Setting(change) => {
-                    self.change_settings(&mut routine.settings, change, |_| true)?
+                    self.change_settings(&mut routine.settings, change, Context::check_setting, |_| true)?
                 }
                 _ if routine.is_procedure => {
                     return Err(invalid("invalid attribute in procedure definition"));

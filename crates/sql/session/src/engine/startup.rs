@@ -89,7 +89,11 @@ pub(super) fn initial_context(
             let what = "a session cannot begin with another session authorization";
             return Err(SqlError::new(state::CANT_CHANGE_RUNTIME_PARAM, what).hint("Set role instead."));
         }
-        context.assign_setting(&name, &context.check_setting(&name, Some(value))?, false)?;
+        let value = match source == Source::Database {
+            true => context.check_database_setting(&name, Some(value))?,
+            false => context.check_setting(&name, Some(value))?,
+        };
+        context.assign_setting(&name, &value, false)?;
         sources.insert(name, source);
         Ok(())
     };

@@ -16,7 +16,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 async fn start(dir: &Path) -> Cluster {
     let options = Options::new(dir).regions(2).delays(["a-b=0ms".parse().unwrap()]);
-    let mut options = options.postgres((Ipv4Addr::LOCALHOST, 0).into());
+    let any_port = (Ipv4Addr::LOCALHOST, 0).into();
+    let mut options = options.listen(any_port).postgres(any_port);
     options.settings.balance.interval_ms = 200;
     Cluster::start(options).await.unwrap()
 }
@@ -167,8 +168,20 @@ async fn the_pin_of_a_database_covers_what_has_no_other_and_ends_with_it() {
         let hint = error.as_db_error().unwrap().hint();
         assert_eq!(hint, Some("Available regions: a, b."), "{statement}");
     }
+    let later = connect(&cluster, 0, "shop").await;
+    assert_eq!(text(&later, "SHOW meridian.region").await, "b");
     for statement in [
+        "SET meridian.region = 'a'",
+        "SELECT set_config('Meridian.Region', 'a', true)",
+        "CREATE FUNCTION f() RETURNS int SET meridian.region = 'a' RETURN 1",
         "ALTER ROLE ALL SET meridian.region = 'a'",
+    ] {
+        let error = later.batch_execute(statement).await.unwrap_err();
+        let hint = error.as_db_error().unwrap().hint().unwrap_or_default();
+        assert!(hint.starts_with("Use ALTER TABLE"), "{statement}: {error:?}");
+    }
+    drop(later);
+    for statement in [
         "ALTER TABLE t SET (meridian.regions = 'a')",
         "CREATE INDEX ON t (id) WITH (meridian.region = 'a')",
     ] {
@@ -196,6 +209,35 @@ async fn the_pin_of_a_database_covers_what_has_no_other_and_ends_with_it() {
     drop(shop);
     first.batch_execute("DROP DATABASE shop").await.unwrap();
     until(&cluster, |map| map.balance.regions.is_empty()).await;
+    drop(first);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_database_keeps_its_pins_and_holds_up_no_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(dir.path()).await;
+    let first = connect(&cluster, 0, "meridian").await;
+    first.batch_execute("CREATE DATABASE shop").await.unwrap();
+    let (shop, prefix) = (connect(&cluster, 0, "shop").await, b"d\0\0\0\x01");
+    let create = "CREATE TABLE t () WITH (meridian.region = 'b')";
+    shop.batch_execute(create).await.unwrap();
+    let kept = KeySet::from(keys_of(&shop, prefix, "t").await);
+    until(&cluster, |map| map.balance.regions.get("b") == Some(&kept)).await;
+
+    let store = meridian_client::Client::builder().endpoint(cluster.address().unwrap().to_string());
+    let store = store.changes_tables().connect_lazy().unwrap();
+    let version = &Key([TABLES_PREFIX, prefix, b"c"].concat().into());
+    let damaged = store.transact(|txn| async move { txn.put(version.clone(), b"damaged".to_vec()).await });
+    damaged.await.unwrap();
+    // Afterwards, no node knows that catalog.
+    drop((first, shop, store));
+    cluster.shutdown().await;
+    let cluster = start(dir.path()).await;
+    let first = connect(&cluster, 0, "meridian").await;
+    first.batch_execute(create).await.unwrap();
+    let both = kept.union(&keys_of(&first, b"", "t").await.into());
+    until(&cluster, |map| map.balance.regions.get("b") == Some(&both)).await;
     drop(first);
     cluster.shutdown().await;
 }

@@ -15,7 +15,7 @@ use meridian_sql::engine::{Engines, Pins};
 use meridian_sql::error::state;
 use meridian_sql::jobs::Job;
 use meridian_sql::{SqlError, SqlResult};
-use meridian_types::{KeySet, Members};
+use meridian_types::{KeySet, Members, RangeMap};
 
 /// The regions of a cluster.
 #[derive(Clone)]
@@ -23,6 +23,30 @@ pub(crate) struct Regions {
     pub(crate) network: Network,
     /// They count until the range map has members.
     pub(crate) configured: Members,
+}
+
+fn with_prefix(prefix: Vec<u8>) -> KeySet {
+    KeyRange::prefix(Key(prefix.into())).into()
+}
+
+/// The keys that the pins of a database can have.
+fn keys_of(database: u32) -> KeySet {
+    match database {
+        0 => {
+            let (start, end) = (keys::within_database(0), keys::within_database(u32::MAX));
+            let others = KeyRange::new(Key(start.into()), Key(end.into()));
+            with_prefix(keys::PREFIX.to_vec()).difference(&others.into())
+        }
+        _ => with_prefix(keys::within_database(database)),
+    }
+}
+
+fn restricted(mut pins: BTreeMap<String, KeySet>, within: &KeySet) -> BTreeMap<String, KeySet> {
+    pins.retain(|_, keys| {
+        *keys = keys.intersection(within);
+        !keys.is_empty()
+    });
+    pins
 }
 
 fn by_region(pins: Pins) -> BTreeMap<String, KeySet> {
@@ -61,30 +85,48 @@ impl Regions {
     /// One run of the job. It neither reads nor sends while the node knows of no difference.
     pub(crate) async fn align(&self, engines: &Engines, job: &Job) -> SqlResult<()> {
         let map = self.network.map().borrow().clone();
-        let within = KeySet::from(KeyRange::prefix(keys::PREFIX.into()));
-        let mut present = map.balance.regions.clone();
-        present.retain(|_, keys| {
-            *keys = keys.intersection(&within);
-            !keys.is_empty()
-        });
-        if by_region(engines.known_pins()) == present {
+        let mut within = with_prefix(keys::PREFIX.to_vec());
+        if by_region(engines.known_pins()) == restricted(map.balance.regions.clone(), &within) {
             return Ok(());
         }
-        let wanted = by_region(engines.read_pins().await?);
-        if wanted == present {
-            return Ok(());
+        // A database that cannot be read keeps its pins, and holds up no other.
+        let unreadable = engines.learn_pins().await?;
+        for (database, _) in &unreadable {
+            within = within.difference(&keys_of(database.number));
         }
-        // Until the node sees these pins in its map, another one may have overwritten them.
-        job.wake();
+        let wanted = restricted(by_region(engines.known_pins()), &within);
+        if wanted != restricted(map.balance.regions.clone(), &within) {
+            // Until the node sees these pins in its map, another one may have overwritten them.
+            job.wake();
+            self.request(&map, &within, &wanted).await?;
+        }
+        let Some((database, error)) = unreadable.first() else {
+            return Ok(());
+        };
+        let what = format!(
+            "the pins of database \"{}\" stay as they are until its catalog can be read; \
+             if this lasts, run kv-cli verify: {}",
+            database.name, error.message
+        );
+        Err(SqlError::new(error.code, what))
+    }
+
+    /// Replaces the pins among the keys `within`.
+    async fn request(
+        &self,
+        map: &RangeMap,
+        within: &KeySet,
+        wanted: &BTreeMap<String, KeySet>,
+    ) -> SqlResult<()> {
         let change = PinRegions {
-            within: set_to_wire(&within),
-            regions: regions_to_wire(&wanted),
+            within: set_to_wire(within),
+            regions: regions_to_wire(wanted),
         };
         let request = ChangeRequest {
             change: Some(Change::Regions(change)),
             known_version: map.version,
         };
-        let why = match map_change::request(&self.network, &map, request).await {
+        let why = match map_change::request(&self.network, map, request).await {
             Some(Ok(())) => return Ok(()),
             Some(Err(refused)) => refused.0,
             None => "no adjudicator owns the range map".to_owned(),

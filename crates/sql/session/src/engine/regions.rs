@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ddl::pinned_region;
-use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
-use meridian_sql_ir::store::Begin;
+use meridian_sql_ir::catalog::{Catalog, Database, Table, keys};
 use meridian_sql_jobs::Kind;
-use meridian_sql_types::SqlResult;
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Engine, Engines};
 
@@ -77,16 +76,17 @@ impl Engines {
         all.collect()
     }
 
-    /// The same after all commits so far.
-    pub fn read_pins(&self) -> BoxFuture<'_, SqlResult<Pins>> {
+    /// Lets it know those of all commits so far. Returns the databases that cannot be read.
+    pub fn learn_pins(&self) -> BoxFuture<'_, SqlResult<Vec<(Database, SqlError)>>> {
         Box::pin(async move {
+            let mut unreadable = Vec::new();
             for engine in self.read_all().await? {
-                let txn = engine.store.begin(Begin::only_reading()).await?;
-                let loaded = catalog::load(&*txn, &engine.known_catalog()).await;
-                txn.rollback().await;
-                engine.learn(&loaded?);
+                let known = engine.known_catalog();
+                if let Err(error) = engine.latest_catalog(&known).await {
+                    unreadable.push((known.database.clone(), error));
+                }
             }
-            Ok(self.known_pins())
+            Ok(unreadable)
         })
     }
 }

@@ -22,6 +22,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use self::partitions::Tree;
 use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
+use crate::partitions::Layout;
 use crate::rows::{index_key, row_key_of};
 use crate::triggers::Triggers;
 use crate::{Acting, ExecutionContext, Writer, pace, pause};
@@ -60,9 +61,9 @@ pub struct Replica {
 
 /// What has become of some updates or deletes.
 #[derive(Default)]
-struct Outcome {
-    /// Whether an updated row may leave its partition.
-    may_move: bool,
+struct Outcome<'a> {
+    /// Present if an updated row may leave its partition: the table that finds it another one.
+    root: Option<&'a Replica>,
     is_found: bool,
     /// The new versions of the rows that were deleted for that.
     moved: Vec<Row>,
@@ -176,7 +177,7 @@ impl Replica {
         &self,
         run: &ExecutionContext,
         changes: Vec<RowChange>,
-        outcome: &mut Outcome,
+        outcome: &mut Outcome<'_>,
     ) -> SqlResult<()> {
         let mut group = Group::default();
         let uses_index = self
@@ -251,7 +252,7 @@ impl Replica {
         })
     }
 
-    async fn write(&self, run: &ExecutionContext, group: Group, outcome: &mut Outcome) -> SqlResult<()> {
+    async fn write(&self, run: &ExecutionContext, group: Group, outcome: &mut Outcome<'_>) -> SqlResult<()> {
         let Some((event, assigned)) = group.kind else {
             return Ok(());
         };
@@ -274,15 +275,25 @@ impl Replica {
             let found: Vec<(Row, Tuple)> = found.filter_map(|(row, tuple)| Some((row?, tuple))).collect();
             Box::pin(self.change(&mut writer, found, assigned, outcome)).await?;
         }
-        self.finish(writer).await
-    }
-
-    /// Inserts rows that have all their values.
-    async fn insert_whole(&self, run: &ExecutionContext, rows: Vec<Row>) -> SqlResult<()> {
-        let run = &*Box::new(run.nested());
-        let mut writer = self.writer(run, Event::Insert, &[]).await?;
-        Box::pin(writer.load(rows)).await?;
-        self.finish(writer).await
+        writer.finish().await?;
+        // As in PostgreSQL, a row has arrived before any AFTER trigger of its move fires.
+        if let Some(root) = outcome.root.filter(|_| !outcome.moved.is_empty()) {
+            let layout = Layout::new(&root.table, &self.table);
+            let rows = Vec::from_iter(
+                outcome
+                    .moved
+                    .drain(..)
+                    .map(|row| layout.to_root(&self.table, &row)),
+            );
+            let mut writer = Box::pin(root.writer(run, Event::Insert, &[])).await?;
+            Box::pin(writer.load(rows)).await?;
+            Box::pin(writer.finish()).await?;
+        }
+        if !run.after_events.is_empty() {
+            Box::pin(run.fire_after(&self.env)).await?;
+        }
+        pause().await;
+        Ok(())
     }
 
     async fn writer<'r>(
@@ -299,16 +310,6 @@ impl Replica {
         writer.triggers = Triggers::arm((&self.table, &self.rules), events, assigned, &self.env);
         writer.expect_commands(events, assigned);
         Ok(writer)
-    }
-
-    async fn finish(&self, writer: Writer<'_>) -> SqlResult<()> {
-        let run = writer.run;
-        writer.finish().await?;
-        if !run.after_events.is_empty() {
-            Box::pin(run.fire_after(&self.env)).await?;
-        }
-        pause().await;
-        Ok(())
     }
 
     fn assign(&self, row: &mut Row, tuple: Tuple) {
@@ -344,7 +345,7 @@ impl Replica {
         mut keys: Vec<Bytes>,
         mut tuples: Vec<Tuple>,
         assigned: Option<&[usize]>,
-        outcome: &mut Outcome,
+        outcome: &mut Outcome<'_>,
     ) -> SqlResult<()> {
         let (run, table) = (writer.run, &*self.table);
         let reads = run.reads(&self.env);
@@ -356,7 +357,7 @@ impl Replica {
                 .unzip();
         }
         let needed = self.rules.needed_columns(table, assigned);
-        let may_move = outcome.may_move && assigned.is_some();
+        let may_move = outcome.root.is_some() && assigned.is_some();
         let is_needed = |position| may_move || needed.contains(&position);
         let (mut rest, mut tuples, mut fetch) = (keys.as_slice(), tuples.into_iter(), Fetch::new());
         let (mut found, mut held) = (Vec::new(), run.memory.hold());
@@ -432,7 +433,7 @@ impl Replica {
         writer: &mut Writer<'_>,
         found: Vec<(Row, Tuple)>,
         assigned: Option<&[usize]>,
-        outcome: &mut Outcome,
+        outcome: &mut Outcome<'_>,
     ) -> SqlResult<()> {
         outcome.is_found |= !found.is_empty();
         let Some(assigned) = assigned else {
@@ -444,7 +445,7 @@ impl Replica {
             pace(1).await;
             let mut new = old.clone();
             self.assign(&mut new, tuple);
-            if outcome.may_move && !writer.fits(&new)? {
+            if outcome.root.is_some() && !writer.fits(&new)? {
                 if let Some(published) = &self.rules.published {
                     published.require_identity(&self.table, Event::Delete)?;
                 }

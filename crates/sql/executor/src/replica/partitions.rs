@@ -162,17 +162,12 @@ impl<'a> Routing<'a> {
     async fn apply_alone(&mut self, leaf: &Table, change: RowChange) -> SqlResult<bool> {
         let (root, run) = (self.root, self.run);
         let mut outcome = Outcome {
-            may_move: true,
+            root: Some(root),
             ..Outcome::default()
         };
         self.open(leaf)?
             .apply_here(run, vec![change], &mut outcome)
             .await?;
-        if !outcome.moved.is_empty() {
-            let layout = Layout::new(&root.table, leaf);
-            let rows = outcome.moved.iter().map(|row| layout.to_root(leaf, row));
-            root.insert_whole(run, rows.collect()).await?;
-        }
         Ok(outcome.is_found)
     }
 }

@@ -41,3 +41,26 @@ async fn changes_find_their_partitions_and_rows_move() {
     eventually(&admin, all, "other|1|7|100000 high|11|1|1 high|12|2|5").await;
     node.verify().await;
 }
+
+#[tokio::test]
+async fn a_moved_row_arrives_before_any_after_trigger_fires() {
+    let publisher = Publisher::start().await;
+    let node = Server::open().await;
+    let admin = node.connect().await;
+    rows(&admin, TREE).await;
+    let triggers = "CREATE TABLE log (n serial, event text, found bigint);
+        CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO public.log (event, found) SELECT tg_when || ' ' || tg_op, count(*) FROM public.t;
+            RETURN coalesce(new, old);
+        END $$;
+        CREATE TRIGGER early BEFORE INSERT OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION log();
+        CREATE TRIGGER late AFTER INSERT OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION log();
+        ALTER TABLE t ENABLE REPLICA TRIGGER early, ENABLE REPLICA TRIGGER late";
+    rows(&admin, triggers).await;
+    publisher.begin(LATER + 1, "t", &["id", "n", "big"]);
+    publisher.change(b'U', &["1", "7", ""]);
+    publisher.commit(LATER + 1);
+    rows(&admin, &publisher.subscription("copy_data = false")).await;
+    let expected = "BEFORE DELETE|1 BEFORE INSERT|0 AFTER DELETE|1 AFTER INSERT|1";
+    eventually(&admin, "SELECT event, found FROM log ORDER BY n", expected).await;
+}

@@ -252,6 +252,33 @@ impl ExecutionContext {
         Ok(found.iter().position(Option::is_none))
     }
 
+    /// The first of these values whose row exists in a partition of the referenced table.
+    pub async fn first_found_in(
+        &self,
+        partition: Oid,
+        (child, parent): (&Table, &Table),
+        key: &ForeignKey,
+        wanted: &[Row],
+        env: &Env,
+    ) -> SqlResult<Option<usize>> {
+        let types = KeyTypes::new(child, parent, key);
+        let (mut positions, mut keys) = (Vec::new(), Vec::new());
+        for (position, wanted) in wanted.iter().enumerate() {
+            if let Some((leaf, _, key)) =
+                parent_key(parent, key, &types.referenced(wanted, &env.context), env)?
+                && (leaf.oid == partition || env.catalog.is_below(leaf, partition))
+            {
+                positions.push(position);
+                keys.push(key);
+            }
+        }
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let found = self.txn.get(keys, false).await?;
+        Ok(found.iter().position(Option::is_some).map(|at| positions[at]))
+    }
+
     /// Lets the commit fail if others change which rows a foreign key can refer to.
     pub async fn lock_parents(&self, parent: &Table, key: &ForeignKey, env: &Env) -> SqlResult<()> {
         for table in env.catalog.leaves(parent) {

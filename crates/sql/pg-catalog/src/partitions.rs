@@ -10,6 +10,7 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+pub use self::bounds::lasting_partition_condition;
 pub(super) use self::bounds::{node_tree, shown_tree};
 use crate::arguments::{int_at, oid_at, rows_of, text_or_null};
 use crate::classes::{self, Entry, Source};

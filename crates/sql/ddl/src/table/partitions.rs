@@ -6,6 +6,7 @@
 
 mod bounds;
 mod inherited;
+mod kept_bound;
 mod keys;
 mod recursion;
 
@@ -24,6 +25,7 @@ use meridian_types::mutation::{Rule, is_broken};
 pub(super) use self::inherited::index_for;
 pub(super) use self::keys::check_index;
 use super::find_column;
+use super::validate::Orphans;
 use crate::Ddl;
 use crate::drop::Target;
 
@@ -280,14 +282,18 @@ impl Ddl<'_> {
         }
         // A concurrent detachment is one transaction here, so none is ever pending.
         let obstacle = match mode {
-            DetachMode::Finalize => Some(format!("cannot complete detaching partition \"{}\"", old.name)),
-            DetachMode::Concurrently if self.catalog.default_partition(parent.oid).is_some() => {
-                Some("cannot detach partitions concurrently when a default partition exists".to_owned())
-            }
+            DetachMode::Finalize => Some((
+                format!("cannot complete detaching partition \"{}\"", old.name),
+                "An interrupted DETACH … CONCURRENTLY leaves nothing pending. Run it again.",
+            )),
+            DetachMode::Concurrently if self.catalog.default_partition(parent.oid).is_some() => Some((
+                "cannot detach partitions concurrently when a default partition exists".to_owned(),
+                "Leave out CONCURRENTLY.",
+            )),
             DetachMode::Concurrently | DetachMode::Plain => None,
         };
-        if let Some(what) = obstacle {
-            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
+        if let Some((what, hint)) = obstacle {
+            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what).hint(hint));
         }
         self.refuse_pending_checks(&old, "ALTER TABLE")?;
         // The deferred check of a deleted row would search only the remaining partitions.
@@ -297,6 +303,9 @@ impl Ddl<'_> {
             .filter(|key| key.is_deferrable && key.inherited_from.is_some())
         {
             self.refuse_pending_checks(&self.current_table(key.to)?, "ALTER TABLE")?;
+        }
+        if matches!(mode, DetachMode::Concurrently) {
+            self.keep_bound(&old).await?;
         }
         let copies = old
             .triggers
@@ -333,7 +342,7 @@ impl Ddl<'_> {
             .references_to(parent)
             .filter(|(child, _)| !child.is_partitioned());
         for (child, key) in Vec::from_iter(keys) {
-            self.validate_references(child, key, true)
+            self.validate_references(child, key, Orphans::Of(partition.oid))
                 .await
                 .map_err(|error| match error.code {
                     state::FOREIGN_KEY_VIOLATION => {
@@ -342,7 +351,7 @@ impl Ddl<'_> {
                         error.message = format!(
                             "removing partition \"{table}\" violates foreign key constraint \"{key}\""
                         );
-                        error
+                        error.hint("Delete or change the rows that refer to the partition first.")
                     }
                     _ => error,
                 })?;

@@ -29,6 +29,15 @@ pub(super) struct Retyped {
     pub(super) with_new_values: BTreeSet<u32>,
 }
 
+/// The rows without a referenced one that a validation looks for.
+#[derive(Clone, Copy)]
+pub(super) enum Orphans {
+    /// `for_update`: also those that others make until the commit.
+    All { for_update: bool },
+    /// Those that the statement makes by detaching this partition. NOT VALID allows older ones.
+    Of(Oid),
+}
+
 impl Ddl<'_> {
     /// Checks the constraints that are new or newly valid, or whose columns have changed.
     pub(super) async fn validate_constraints(
@@ -74,10 +83,12 @@ impl Ddl<'_> {
                     .iter()
                     .any(|known| known.oid == key.oid && !known.is_unchecked);
             if involves(child, key, table.oid, &retyped.with_new_values) {
-                self.validate_references(child, key, true).await?;
+                self.validate_references(child, key, Orphans::All { for_update: true })
+                    .await?;
             } else if !was_valid && !key.columns.iter().all(is_all_null) {
                 let for_update = !self.is_committed(old, key.oid).await?;
-                self.validate_references(child, key, for_update).await?;
+                self.validate_references(child, key, Orphans::All { for_update })
+                    .await?;
             }
         }
         Ok(())
@@ -153,15 +164,9 @@ impl Ddl<'_> {
         let valid = table.checks.iter().filter(|check| !check.is_unchecked);
         let conditions =
             valid.filter_map(|check| self.binder().stored_expression(&check.condition, table).ok());
-        conditions.flat_map(Expr::conjuncts).any(|conjunct| {
-            if let Kind::Not(test) = &conjunct.kind
-                && let Kind::IsNull(value) = &test.kind
-                && let Kind::Column(position) = value.kind
-            {
-                return table.position(column) == Some(position);
-            }
-            false
-        })
+        let conjuncts = conditions.flat_map(Expr::conjuncts);
+        let mut tested = conjuncts.filter_map(|conjunct| tested_for_value(&conjunct));
+        tested.any(|position| table.position(column) == Some(position))
     }
 
     pub(super) fn rows_to_check<'s>(
@@ -205,7 +210,7 @@ impl Ddl<'_> {
         &self,
         table: &Table,
         key: &ForeignKey,
-        for_update: bool,
+        orphans: Orphans,
     ) -> SqlResult<()> {
         let Some(parent) = self.catalog.table(key.to) else {
             return Ok(());
@@ -219,9 +224,13 @@ impl Ddl<'_> {
             .filter_map(|id| table.position(*id))
             .collect();
         let scan = TableScan::using(Arc::new(table.clone()), &used);
+        let (for_update, keeps_parents) = match orphans {
+            Orphans::All { for_update } => (for_update, for_update),
+            Orphans::Of(_) => (true, false),
+        };
         let mut rows = self.rows_to_check(&scan, &env, for_update);
         let mut seen: HashSet<Vec<Vec<u8>>> = HashSet::new();
-        let mut locks_rows = for_update;
+        let mut locks_rows = keeps_parents;
         while let Some(batch) = rows.try_next().await? {
             if seen.len() > MAX_SEEN {
                 seen.clear();
@@ -235,10 +244,15 @@ impl Ddl<'_> {
                 }
             }
             locks_rows = locks_rows && self.run.transaction.locks.admit_parents(wanted.len());
-            let orphan = self
-                .run
-                .first_orphan((table, parent), key, &wanted, locks_rows, &env)
-                .await?;
+            let (run, tables) = (self.run, (table, parent));
+            let orphan = match orphans {
+                Orphans::All { .. } => run.first_orphan(tables, key, &wanted, locks_rows, &env).await?,
+                Orphans::Of(partition) => {
+                    let earlier = Env::new(env.context.clone(), self.before.clone());
+                    run.first_found_in(partition, tables, key, &wanted, &earlier)
+                        .await?
+                }
+            };
             if let Some(row) = orphan.and_then(|position| referring.get(position)) {
                 let check = PendingCheck {
                     kind: CheckKind::Parent,
@@ -251,11 +265,22 @@ impl Ddl<'_> {
                 self.run.check(vec![check], &env).await?;
             }
         }
-        if for_update && !locks_rows {
+        if keeps_parents && !locks_rows {
             self.run.lock_parents(parent, key, &env).await?;
         }
         Ok(())
     }
+}
+
+/// The position of the column in `column IS NOT NULL`.
+pub(super) fn tested_for_value(condition: &Expr) -> Option<usize> {
+    if let Kind::Not(test) = &condition.kind
+        && let Kind::IsNull(value) = &test.kind
+        && let Kind::Column(position) = value.kind
+    {
+        return Some(position);
+    }
+    None
 }
 
 /// Whether either side of a foreign key has one of these columns of `table`.

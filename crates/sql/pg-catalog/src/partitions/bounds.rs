@@ -29,9 +29,18 @@ pub(crate) fn shown_tree(env: &Env, tree: &str) -> Option<SqlResult<Datum>> {
 
 /// The condition for the rows of a partition, with those of its ancestors, unless all rows fit.
 pub(super) fn constraint(env: &Env, table: &Table) -> SqlResult<Option<String>> {
+    condition_of(env, table, |_| true)
+}
+
+/// The same without the conditions on hashes, which name the OID of a parent. No dump keeps that.
+pub fn lasting_partition_condition(env: &Env, table: &Table) -> SqlResult<Option<String>> {
+    condition_of(env, table, |key| key.strategy != Strategy::Hash)
+}
+
+fn condition_of(env: &Env, table: &Table, counts: fn(&Key<'_>) -> bool) -> SqlResult<Option<String>> {
     let (mut all, mut below) = (Vec::new(), table);
     for parent in env.catalog.ancestors(table) {
-        if let Some((key, bound)) = Key::of(env, parent).zip(below.bound()) {
+        if let Some((key, bound)) = Key::of(env, parent).filter(counts).zip(below.bound()) {
             all = [key.conditions(bound)?, all].concat();
         }
         below = parent;
@@ -161,11 +170,7 @@ impl<'a> Key<'a> {
     }
 
     fn not_null(&self) -> Vec<String> {
-        Vec::from_iter(
-            self.parts
-                .iter()
-                .map(|part| format!("({} IS NOT NULL)", part.text)),
-        )
+        Vec::from_iter(self.parts.iter().map(|part| part.tested_for_null(false)))
     }
 
     fn in_list<'v>(&self, values: impl Iterator<Item = &'v BoundValue>) -> SqlResult<Vec<String>> {
@@ -178,7 +183,7 @@ impl<'a> Key<'a> {
             (None, true) => Vec::new(),
             (Some(listed), true) => [self.not_null(), vec![listed]].concat(),
             (listed, false) => {
-                let either = [format!("({} IS NULL)", part.text)].into_iter().chain(listed);
+                let either = [part.tested_for_null(true)].into_iter().chain(listed);
                 Vec::from_iter(connected(either.collect(), "OR"))
             }
         })
@@ -263,6 +268,17 @@ impl Part<'_> {
             }
             _ => self.text.clone(),
         }
+    }
+
+    /// `IS NULL` would look at the fields of a composite value.
+    fn tested_for_null(&self, is_null: bool) -> String {
+        let test = match (self.column.ty.oid.is_row(), is_null) {
+            (false, true) => "IS NULL",
+            (false, false) => "IS NOT NULL",
+            (true, true) => "IS NOT DISTINCT FROM NULL",
+            (true, false) => "IS DISTINCT FROM NULL",
+        };
+        format!("({} {test})", self.text)
     }
 
     fn compared(&self, symbol: &str, value: Datum) -> String {

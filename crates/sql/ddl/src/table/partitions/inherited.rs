@@ -103,7 +103,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    async fn inherit_check(&mut self, table: &mut Table, check: &Check) -> SqlResult<()> {
+    pub(super) async fn inherit_check(&mut self, table: &mut Table, check: &Check) -> SqlResult<()> {
         let (name, table_name) = (&check.name, table.name.clone());
         let Some(own) = table.checks.iter_mut().find(|own| own.name == *name) else {
             require_unused_constraint(table, name)?;

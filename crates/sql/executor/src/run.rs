@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::{Catalog, Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{Store, Transaction};
+use meridian_sql_types::backends::TableUser;
 use meridian_sql_types::memory::Memory;
 use meridian_sql_types::{Oid, Seldom, SqlResult};
 use meridian_types::{Addition, Lock};
@@ -101,6 +102,8 @@ pub struct TransactionScope {
     pub written_tables: Mutex<BTreeSet<u32>>,
     /// Those of them that were published at its first write.
     pub recorded_tables: crate::RecordedTables,
+    /// The partitions and partitioned tables for which it has prepared statements.
+    pub prepared_tables: Mutex<BTreeSet<u32>>,
     /// How many rows it has written.
     pub changes: RowChanges,
     /// The locks that its commit enforces.
@@ -139,6 +142,12 @@ pub struct TransactionScope {
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
 
+impl TableUser for TransactionScope {
+    fn has_used(&self, storage: u32) -> bool {
+        self.locks.has_used(storage) || self.prepared_tables.lock().contains(&storage)
+    }
+}
+
 impl TransactionScope {
     /// Whether its commit has checks to run or to repeat.
     pub fn has_checks(&self) -> bool {
@@ -160,6 +169,7 @@ impl TransactionScope {
             bypassed_keys: Mutex::default(),
             moved_tables: Seldom::default(),
             written_tables: Mutex::default(),
+            prepared_tables: Mutex::default(),
             recorded_tables: crate::RecordedTables::default(),
             changes: RowChanges::default(),
             locks: Locks::default(),

@@ -25,6 +25,7 @@
 //! | `pids`, `signals` | finds a session by its pid; cancels and terminates it |
 //! | `statement_table`, `call_counters` | counts the calls of statements |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
+//! | `table_users` | waits for the open transactions that have used a table |
 //! | `tables` | the counts of databases, tables and indexes |
 //!
 //! This crate is an internal part of Meridian, whose interface may change in any release.
@@ -50,6 +51,7 @@ mod signals;
 mod sizes;
 pub mod statement_table;
 mod statements;
+mod table_users;
 mod tables;
 
 use std::sync::Arc;
@@ -220,6 +222,7 @@ impl Monitor {
             statements::Entries::TOPIC => self.reply::<statements::Entries>(question),
             statements::Evictions::TOPIC => self.reply::<statements::Evictions>(question),
             statements::Reset::TOPIC => self.reply::<statements::Reset>(question),
+            table_users::Users::TOPIC => self.reply::<table_users::Users>(question),
             tables::OfDatabases::TOPIC => self.reply::<tables::OfDatabases>(question),
             tables::OfRelations::TOPIC => self.reply::<tables::OfRelations>(question),
             tables::ResetCounts::TOPIC => self.reply::<tables::ResetCounts>(question),

@@ -67,6 +67,7 @@ mod cursor;
 mod databases;
 mod deferred;
 mod describe;
+mod detaching;
 mod discards;
 mod examined;
 mod explain;

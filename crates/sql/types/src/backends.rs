@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
@@ -29,6 +29,14 @@ pub struct Backend {
     termination: OnceLock<SqlError>,
     waker: AtomicWaker,
     wal_sender: Mutex<Option<WalSender>>,
+    /// The number of its last transaction, and the present run of that if it has one snapshot.
+    transaction: Mutex<(u64, Option<Weak<dyn TableUser>>)>,
+}
+
+/// A run of a transaction, for the statements of other sessions that wait for its end.
+pub trait TableUser: Send + Sync {
+    /// Whether it has used the table with this storage id.
+    fn has_used(&self, storage: u32) -> bool;
 }
 
 /// What a session is and does. Times are microseconds since 2000-01-01 UTC.
@@ -250,6 +258,27 @@ impl Backend {
             .transaction_began
             .take_if(|_| status != TransactionStatus::Open);
         (state.changed, state.waits) = (now, Some(status));
+    }
+
+    /// Notes that a transaction begins. `None`: each of its statements has another snapshot.
+    pub fn begin_transaction(&self, run: Option<Weak<dyn TableUser>>) {
+        let (number, known) = &mut *self.transaction.lock();
+        (*number, *known) = (*number + 1, run);
+    }
+
+    /// Notes that a replay has replaced the run of its transaction.
+    pub fn follow_replay(&self, run: Weak<dyn TableUser>) {
+        if let (_, Some(known)) = &mut *self.transaction.lock() {
+            *known = run;
+        }
+    }
+
+    /// The number of its open transaction, if that has one snapshot and has used such a table.
+    pub fn transaction_using(&self, storages: &[u32]) -> Option<u64> {
+        let (number, run) = self.transaction.lock().clone();
+        let run = run?.upgrade()?;
+        let is_open = self.state.lock().waits != Some(TransactionStatus::Idle);
+        (is_open && storages.iter().any(|storage| run.has_used(*storage))).then_some(number)
     }
 
     /// Notes what its statement waits for.

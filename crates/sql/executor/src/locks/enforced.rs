@@ -539,6 +539,13 @@ impl Locks {
         self.0.lock().read.contains(&number)
     }
 
+    /// Whether it has read, written, referred to or locked the table with this storage id.
+    pub(crate) fn has_used(&self, storage: u32) -> bool {
+        let state = self.0.lock();
+        let mut locked = state.uses.iter().map(|used| &used.lock).chain(&state.tables);
+        state.read.contains(&storage) || locked.any(|lock| lock.storage == storage)
+    }
+
     /// The numbers of all objects that the transaction [has read](Self::has_read).
     pub fn read_objects(&self) -> BTreeSet<u32> {
         self.0.lock().read.clone()

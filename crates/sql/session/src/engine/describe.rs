@@ -64,7 +64,9 @@ impl EngineSession {
         self.before_statement(statement).await?;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
-        infer(prepared, tree, &catalog, &self.context, &search_path)
+        let (prepared, uses) = infer_with_uses(prepared, tree, &catalog, &self.context, &search_path)?;
+        self.transaction().await?.note_prepared(&uses);
+        Ok(prepared)
     }
 }
 
@@ -121,12 +123,23 @@ pub(super) fn utility_columns(
 
 /// Binds a statement for the types of its parameters and its columns.
 pub(super) fn infer(
-    mut prepared: Prepared,
+    prepared: Prepared,
     tree: &Tree,
     catalog: &Catalog,
     context: &Arc<Context>,
     search_path: &[Oid],
 ) -> SqlResult<Prepared> {
+    infer_with_uses(prepared, tree, catalog, context, search_path).map(|(prepared, _)| prepared)
+}
+
+/// The same, with the relations that the statement uses.
+fn infer_with_uses(
+    mut prepared: Prepared,
+    tree: &Tree,
+    catalog: &Catalog,
+    context: &Arc<Context>,
+    search_path: &[Oid],
+) -> SqlResult<(Prepared, Vec<Oid>)> {
     // Each execution checks the privileges that it needs.
     let mut binder = meridian_sql_pg_catalog::binder(
         catalog,
@@ -153,8 +166,9 @@ pub(super) fn infer(
         )?;
     }
     prepared.parameters = std::mem::take(&mut binder.params);
+    let uses = std::mem::take(&mut binder.uses);
     drop(binder);
-    Ok(prepared)
+    Ok((prepared, uses))
 }
 
 /// The part of a statement in which parameters may occur.

@@ -152,6 +152,7 @@ impl EngineSession {
         *self.sequences.lock() = reached;
         open.set_constraint_modes(&self.block.constraints);
         open.workspace.set_read_only(self.refuses_all_writes());
+        self.context.backend.follow_replay(open.as_table_user());
         if let Some(old) = self.open.replace(open) {
             // Deletes the rows of bulk loads, unless the new run has them now.
             old.txn.rollback().await;

@@ -13,6 +13,7 @@ use meridian_sql_types::session::{Execution, Prepared, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
+use super::detaching::concurrent_detachment;
 use super::frame::Frame;
 use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
@@ -48,6 +49,9 @@ impl Issuer<'_> {
             // By the time of a replay, the name may stand for another statement.
             session.transaction().await?;
             session.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
+        }
+        if let Some(names) = concurrent_detachment(ddl) {
+            Box::pin(session.outlast_users_of_partition(names)).await?;
         }
         let before = session.open.as_ref().map(|open| open.catalog.clone());
         let execution = session.run_change(prepared, params).await?;
@@ -362,17 +366,7 @@ fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
     Ok(match ddl {
         ast::Ddl::CreateIndex(create) if create.concurrently => Some("CREATE INDEX CONCURRENTLY"),
         ast::Ddl::Drop(drop) if drop.concurrently => Some("DROP INDEX CONCURRENTLY"),
-        ast::Ddl::AlterTable(alter)
-            if matches!(
-                alter.actions[..],
-                [ast::TableAction::DetachPartition(
-                    _,
-                    ast::DetachMode::Concurrently
-                )]
-            ) =>
-        {
-            Some("ALTER TABLE ... DETACH CONCURRENTLY")
-        }
+        _ if concurrent_detachment(ddl).is_some() => Some("ALTER TABLE ... DETACH CONCURRENTLY"),
         ast::Ddl::Reindex(reindex) => {
             let option = reindex
                 .options

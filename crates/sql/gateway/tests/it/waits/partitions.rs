@@ -1,6 +1,12 @@
 //! Writers and schema changes beside partitions that come and go (R36a).
 
-use super::script::{by_default, read_committed};
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures::SinkExt;
+
+use super::script::{Sessions, by_default, eventually, read_committed};
+use crate::nodes::{answer, code};
 
 /// Rules out a replay, which would hide what the commit decides.
 const NO_REPLAY: &str = "SAVEPOINT s; ROLLBACK TO s";
@@ -236,4 +242,73 @@ async fn a_deferred_check_misses_no_detached_partition() {
         a: SET CONSTRAINTS ALL IMMEDIATE; {detach} => error 23503"
     );
     by_default(&script).await;
+}
+
+#[tokio::test]
+async fn an_immediate_foreign_key_lets_a_partition_go_beside_pending_checks() {
+    let script = format!(
+        "{SETUP}; UPDATE p SET v = 1; ALTER TABLE p ADD FOREIGN KEY (v) REFERENCES t
+        c: CREATE TABLE late (id int REFERENCES t INITIALLY DEFERRED); INSERT INTO late VALUES (4)
+        a: BEGIN; DELETE FROM t WHERE id = 4; ALTER TABLE p DETACH PARTITION p1
+        a: DELETE FROM late; COMMIT; SELECT k FROM p => 3"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn copy_conflicts_with_a_partition_that_is_newer_than_its_snapshot() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!("{SETUP}\na: BEGIN; SELECT count(*) FROM p => 2\nb: {ADD_5}");
+    sessions.run(&script).await;
+    let sink = sessions
+        .client("a")
+        .copy_in::<_, Bytes>("COPY p FROM STDIN")
+        .await;
+    let mut sink = pin!(sink.unwrap());
+    sink.send("5\t0\n".into()).await.unwrap();
+    assert_eq!(code(&sink.finish().await.unwrap_err()), "error 40001");
+}
+
+const DETACH_3: &str = "ALTER TABLE p DETACH PARTITION p3 CONCURRENTLY";
+
+#[tokio::test]
+async fn a_concurrent_detachment_outlasts_the_snapshots_that_have_used_the_parent() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(&format!("{SETUP}\nb: SET lock_timeout = 20")).await;
+    for usage in [
+        "SELECT v FROM p WHERE k = 1 => 0",
+        "INSERT INTO p VALUES (2, 0)",
+        "UPDATE p3 SET v = 1",
+        "PREPARE q AS INSERT INTO p VALUES (4, 0)",
+    ] {
+        let script = format!("a: BEGIN; {usage}\nb: {DETACH_3} => error 55P03\na: ROLLBACK");
+        sessions.run(&script).await;
+    }
+    let script = format!("b: RESET lock_timeout\na: BEGIN; {NO_REPLAY}; SELECT count(*) FROM p => 2");
+    sessions.run(&script).await;
+    let [a, b, c] = ["a", "b", "c"].map(|name| sessions.client(name));
+    let others = async {
+        let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'relation'";
+        eventually(c, waiting, "1").await;
+        assert_eq!(answer(c, "BEGIN; SELECT count(*) FROM t").await, "4");
+        // The next transaction of that session is not awaited.
+        let rest = "EXECUTE q; COMMIT; BEGIN; SELECT v FROM p WHERE k = 1";
+        assert_eq!(answer(a, rest).await, "0");
+    };
+    assert_eq!(tokio::join!(answer(b, DETACH_3), others).0, "");
+    sessions.run("b: SELECT k FROM p3 ORDER BY k => 3 4").await;
+}
+
+#[tokio::test]
+async fn under_read_committed_a_concurrent_detachment_waits_for_the_writers_of_the_partition() {
+    let script = format!(
+        "{SETUP}
+        a: BEGIN; INSERT INTO p VALUES (4, 0)
+        b: {DETACH_3} => waits
+        a: COMMIT
+        b resumes
+        a: INSERT INTO p VALUES (3, 0) => error 23514
+        a: SELECT k FROM p3 ORDER BY k => 3 4"
+    );
+    read_committed(&script).await;
 }

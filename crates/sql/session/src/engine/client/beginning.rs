@@ -84,6 +84,8 @@ impl EngineSession {
             }
             open.log.steps.push(step);
         }
+        let run = (!open.is_read_committed()).then(|| open.as_table_user());
+        self.context.backend.begin_transaction(run);
         self.open = Some(open);
         Ok(())
     }

@@ -118,3 +118,14 @@ async fn open_writers_follow_the_publications_of_ancestors() {
         publisher.run(&a, &format!("COMMIT => {expected}")).await;
     }
 }
+
+#[tokio::test]
+async fn an_open_writer_follows_a_rename_that_began_before_the_publication() {
+    let (mut publisher, a) = open("WITH (publish_via_partition_root)").await;
+    let (b, c) = (publisher.server.connect().await, publisher.server.connect().await);
+    rows(&b, "BEGIN; ALTER TABLE root RENAME TO renamed").await;
+    rows(&c, "ALTER PUBLICATION p ADD TABLE root").await;
+    rows(&a, "BEGIN; INSERT INTO one VALUES (1, 'a')").await;
+    rows(&b, "COMMIT").await;
+    publisher.run(&a, "COMMIT => I renamed 1|a").await;
+}

@@ -26,6 +26,8 @@ const SLACKS: [f64; 2] = [0.05, 0.2];
 const DIVIDED_TABLE_COST: f64 = 1.2;
 /// So does every scan of a striped one.
 const STRIPES_COST: f64 = 1.3;
+/// A key is hot if more than this share of the requests have it.
+const HOT_SHARE: f64 = 0.04;
 
 /// The best half of the keys `own`, of those that `is_possible` accepts.
 pub(super) fn half_of(
@@ -50,12 +52,13 @@ pub(super) fn half_of(
     let by_anchor = medians
         .iter()
         .map(|(anchor, median)| following(&older, *anchor, median));
-    let parts = by_anchor.chain([stripes(&older)]);
+    let hot = hot_keys(&older);
+    let parts = by_anchor.chain([stripes(&older, &hot)]);
     let parts = parts.map(|part| part.intersection(own)).filter(is_possible);
     let shares = parts.map(|part| (larger_share(&newer, &part), part));
     let costs = shares
         .filter(|(share, _)| *share <= MAX_SHARE)
-        .map(|(share, part)| (share * cost(&part, own), part));
+        .map(|(share, part)| (share * cost(&part, own) * skew(&part, &hot), part));
     costs.min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, part)| part)
 }
 
@@ -111,8 +114,32 @@ fn following(requests: &[Drawn<'_>], anchor: Option<&[u8]>, median: &Key) -> Key
     painted(&|request| by_anchor(request).or_else(|| Some(by_most(request))))
 }
 
-/// Stripes with about half of the keys, in each table that has one.
-fn stripes(requests: &[Drawn<'_>]) -> KeySet {
+/// The keys that many requests have, with their rates. A hot counter draws the records of its
+/// commits to its stream (R26), so journal groups share the bytes only if ranges share these keys.
+fn hot_keys<'a>(requests: &[Drawn<'a>]) -> BTreeMap<&'a Key, f64> {
+    let mut keys = BTreeMap::new();
+    for Drawn { rate, request, .. } in requests {
+        for key in &request.keys {
+            *keys.entry(key).or_default() += rate;
+        }
+    }
+    let all: f64 = requests.iter().map(|drawn| drawn.rate).sum();
+    keys.retain(|_, rate| *rate > HOT_SHARE * all);
+    keys
+}
+
+/// A factor from 1, if both halves have as much of the hot keys, to 1.5.
+fn skew(part: &KeySet, hot: &BTreeMap<&Key, f64>) -> f64 {
+    let mut halves = [f64::MIN_POSITIVE; 2];
+    for (key, rate) in hot {
+        halves[usize::from(part.contains(key.as_ref()))] += rate;
+    }
+    0.5 + f64::max(halves[0], halves[1]) / (halves[0] + halves[1])
+}
+
+/// Stripes with about half of the keys, in each table that has one. Those with hot keys are dealt
+/// out. The others stay neighbours, so that concurrent inserts of serial keys share a group commit.
+fn stripes(requests: &[Drawn<'_>], hot: &BTreeMap<&Key, f64>) -> KeySet {
     let (mut tables, mut rates) = (BTreeMap::new(), BTreeMap::<u64, f64>::new());
     for Drawn { rate, request, .. } in requests {
         for key in &request.keys {
@@ -122,13 +149,24 @@ fn stripes(requests: &[Drawn<'_>]) -> KeySet {
             }
         }
     }
-    let mut rates = Vec::from_iter(rates);
-    rates.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let hot = hot.keys().fold(0, |all, key| all | Stripes::of(key.as_ref()).0);
+    let (mut dealt, others): (Vec<_>, Vec<_>) = rates.into_iter().partition(|(stripe, _)| stripe & hot != 0);
+    dealt.sort_by(|a, b| b.1.total_cmp(&a.1));
+    // `lead`: by how much the leaving stripes outweigh the staying ones.
     let (mut stripes, mut lead) = (Stripes(0), 0.0);
-    for (stripe, rate) in rates {
+    for (stripe, rate) in dealt {
         let leaves = lead < 0.0;
         stripes.0 |= if leaves { stripe } else { 0 };
         lead += if leaves { rate } else { -rate };
+    }
+    lead -= others.iter().map(|(_, rate)| rate).sum::<f64>();
+    for (stripe, rate) in others.into_iter().rev() {
+        if lead + rate >= 0.0 {
+            break;
+        }
+        // The stripes above it leave too, even if the sample lacks them.
+        stripes.0 |= !(stripe - 1) & !hot;
+        lead += 2.0 * rate;
     }
     let spans = tables.values().flat_map(TableKey::striped_keys);
     spans.map(|keys| Span { keys, stripes }).collect()

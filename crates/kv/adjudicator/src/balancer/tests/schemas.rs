@@ -160,8 +160,8 @@ fn warehouses_spread_over_the_adjudicators_and_keep_their_rows_together() {
 
 #[test]
 fn serial_keys_spread_with_their_index_entries() {
-    let mut id = 0;
-    let (share, ranges) = spread(&mut World::newest(&FOUR), |rng| {
+    let (mut world, mut id) = (World::newest(&FOUR), 0);
+    let (share, ranges) = spread(&mut world, |rng| {
         id += 1;
         let columns = [rng.random_range(0..100_000), rng.random_range(0..1_000), id / 10];
         let entries = (2..)
@@ -170,16 +170,21 @@ fn serial_keys_spread_with_their_index_entries() {
         commit("a", entries.chain([entry(1, 1, &[id])]).collect())
     });
     assert!(share <= 0.3 && ranges == 1.0, "{share} {ranges}");
+    let owners = Vec::from_iter((1_025..1_024 + 64).map(|id| world.owner_of(&entry(1, 1, &[id]))));
+    assert!(owners.chunk_by(|a, b| a == b).count() <= 8, "{owners:?}");
 }
 
 #[test]
 fn unrelated_rows_of_four_tables_spread_too() {
-    let mut id = 0;
-    let (share, ranges) = spread(&mut World::newest(&FOUR), |rng| {
+    let (mut world, mut id) = (World::newest(&FOUR), 0);
+    let (share, ranges) = spread(&mut world, |rng| {
         id += 1;
         let rows = (1..).zip([1_000_000, 100, 10]);
         let rows = rows.map(|(table, count)| entry(table, 1, &[rng.random_range(1..=count)]));
         commit("a", rows.chain([entry(4, 1, &[id])]).collect())
     });
     assert!(share <= 0.4 && ranges <= 3.0, "{share} {ranges}");
+    let branches = Vec::from_iter((1..=10).map(|id| world.owner_of(&entry(3, 1, &[id]))));
+    let counts = FOUR.map(|node| branches.iter().filter(|owner| **owner == node).count());
+    assert!(counts.iter().all(|count| *count <= 3), "{branches:?}");
 }

@@ -1,7 +1,7 @@
 //! Groups the keys of a commit by range, and chooses the home.
 //!
-//! R36: a write of a mirrored key goes to all of its mirrors. A check of one goes to a mirror that
-//! takes part anyway, unless the key's own range does.
+//! R36: a write of a mirrored key goes to all of its mirrors. A check of one goes to the range of
+//! the table's written rows, or else to another that takes part anyway.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -13,7 +13,9 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{DeletedRange, ReadRange};
 use meridian_rpc::shorten::ShortKey;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{Key, KeyRange, KeySet, KnownKeys, Mirror, RangeMap, RangeMapEntry, StreamId, TxnId};
+use meridian_types::{
+    Key, KeyRange, KeySet, KnownKeys, Mirror, RangeMap, RangeMapEntry, StreamId, TableKey, TxnId,
+};
 use smallvec::SmallVec;
 
 use crate::counters::stable_hash;
@@ -155,7 +157,12 @@ impl Plan {
             plan.add_read(map, read, at);
         }
         for (at, read) in reads.iter().enumerate().filter(|(_, read)| may_move(read)) {
-            match plan.stand_in(map, read) {
+            let beside = writer_of_table(map, written, read).filter(|entry| mirrors(map, entry, read));
+            let part = match beside {
+                Some(entry) => Some(plan.part_mut(entry)),
+                None => plan.stand_in(map, read),
+            };
+            match part {
                 Some(part) => {
                     tracing::trace!(target: PATHS, path = "mirror-check");
                     part.mirrored_reads.push(at);
@@ -214,7 +221,7 @@ impl Plan {
         if self.find(map.lookup(&read.start)?.stream).is_ok() {
             return None;
         }
-        let includes = |entry: &&RangeMapEntry| map.mirror(entry).is_some_and(|mirror| mirror.includes(read));
+        let includes = |entry: &&RangeMapEntry| mirrors(map, entry, read);
         let index = {
             let mirrors = map.mirrors_of(&read.start).filter(includes);
             let mut parts = mirrors
@@ -338,6 +345,18 @@ impl Plan {
         }
         Ok(*stream)
     }
+}
+
+/// The range of the first written key in the table of a control key. If it checks the control keys
+/// too, their checks spread like the rows.
+fn writer_of_table<'a>(map: &'a RangeMap, written: &[Key], read: &KeyRange) -> Option<&'a RangeMapEntry> {
+    let table = TableKey::parse(read.start.as_ref())?.table;
+    let first = written.get(written.partition_point(|key| key.as_ref() < table))?;
+    map.lookup(first).filter(|_| first.0.starts_with(table))
+}
+
+fn mirrors(map: &RangeMap, entry: &RangeMapEntry, read: &KeyRange) -> bool {
+    map.mirror(entry).is_some_and(|mirror| mirror.includes(read))
 }
 
 /// What the choice of a home depends on, besides distances and writes.
@@ -548,6 +567,19 @@ mod tests {
         let plan = Plan::new(&split_table(), &[in_table(b"\0\0\0\x01q")], &[], &reads, true).unwrap();
         let stands_in = |stream| plan.part(StreamId(stream)).unwrap().stands_in();
         assert_eq!([2, 3].map(stands_in), [false, true]);
+    }
+
+    #[test]
+    fn a_written_mirror_checks_although_the_first_range_takes_part() {
+        let reads = [KeyRange::point(in_table(b""))];
+        let checker = |row: &[u8]| {
+            let written = ["other".into(), in_table(row)];
+            let plan = Plan::new(&split_table(), &written, &[], &reads, true).unwrap();
+            let checks = |stream: &u64| !plan.part(StreamId(*stream)).unwrap().reads(&reads).is_empty();
+            Vec::from_iter(streams(&plan).into_iter().filter(checks))
+        };
+        assert_eq!(checker(b"\0\0\0\x01a"), [1]);
+        assert_eq!(checker(b"\0\0\0\x01q"), [3]);
     }
 
     #[test]

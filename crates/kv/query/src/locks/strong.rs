@@ -4,9 +4,10 @@
 //! weak    one range of this region
 //! strong  the first mirror ──> the other mirrors at once ──> the key's owner
 //! ```
-//! The first mirror orders strong locks, so two of them never wait while they divide the others
-//! between them. The owner comes last, so a commit that it checks is not held up by a request that
-//! waits for the committer. A trial at all ranges (R23b) may briefly hold any part of them.
+//! The first mirror orders conflicting strong locks, so they never divide the others between them.
+//! Compatible ones can, and queue behind weak locks there until a search for deadlocks lets one
+//! pass. The owner comes last, so a commit that it checks is not held up by a request that waits
+//! for the committer. A trial at all ranges (R23b) may briefly hold any part of them.
 
 use futures::future::join_all;
 use meridian_rpc::locks::CONFIRMING;

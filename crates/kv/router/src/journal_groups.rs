@@ -33,7 +33,7 @@ use policy::Survey;
 /// The pause between two surveys while the map stays the same.
 const INTERVAL: Duration = Duration::from_secs(2);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-/// Adjudicators measure the load about this often.
+/// How often the load is measured.
 const LOAD_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Runs until the router stops.
@@ -113,10 +113,13 @@ fn publish(router: &Router, map: &RangeMap, nodes: &[NodeStatus]) {
     }
 }
 
-/// The commits per second of each range, averaged so that a burst moves nothing.
+/// The records per second of each range, averaged so that a burst moves nothing. The load that
+/// owners report would not do: it counts votes, which append nothing.
 #[derive(Default)]
 struct Loads {
     per_stream: BTreeMap<StreamId, u64>,
+    /// Where the log of each stream ended at the last measurement.
+    ends: BTreeMap<StreamId, u64>,
     measured: Option<Instant>,
 }
 
@@ -126,17 +129,28 @@ impl Loads {
     }
 
     fn add(&mut self, map: &RangeMap, nodes: &[NodeStatus]) {
-        let mut now: BTreeMap<StreamId, u64> = BTreeMap::new();
+        let before = std::mem::take(&mut self.ends);
         let services = nodes.iter().flat_map(|node| &node.services);
-        for range in services.flat_map(|service| &service.ranges) {
-            *now.entry(StreamId(range.stream)).or_default() += range.load.values().sum::<u64>();
+        let ranges = services.flat_map(|service| &service.ranges);
+        for range in ranges.filter(|range| range.committed_lsn > 0) {
+            let end = self.ends.entry(StreamId(range.stream)).or_default();
+            *end = range.committed_lsn.max(*end);
         }
-        let averaged = map.entries.iter().map(|entry| {
-            let now = now.get(&entry.stream).copied().unwrap_or_default();
-            let before = self.per_stream.get(&entry.stream).copied().unwrap_or(now);
-            (entry.stream, (before * 7 + now) / 8)
+        let seconds = self
+            .measured
+            .replace(Instant::now())
+            .map(|at| at.elapsed().as_secs_f64());
+        let rate = |stream: &StreamId| {
+            let records = self.ends.get(stream)?.checked_sub(*before.get(stream)?)?;
+            Some((records as f64 / seconds?) as u64)
+        };
+        let averaged = map.entries.iter().filter_map(|entry| {
+            let average = match (self.per_stream.get(&entry.stream), rate(&entry.stream)) {
+                (Some(before), Some(now)) => (before * 7 + now) / 8,
+                (before, now) => now.or(before.copied())?,
+            };
+            Some((entry.stream, average))
         });
         self.per_stream = averaged.collect();
-        self.measured = Some(Instant::now());
     }
 }

@@ -15,7 +15,7 @@ use meridian_types::{GroupChange, GroupId, JournalShape, Member, NodeName, Range
 
 /// Each move copies a stream's log.
 const MAX_MOVES: usize = 4;
-/// With fewer commits per second in the whole cluster, all ranges weigh the same.
+/// With fewer records per second in the whole cluster, all ranges weigh the same.
 const MIN_LOAD: u64 = 100;
 /// Loads vary, so a group that is lighter by less than this part counts as equal.
 const TOLERANCE: u64 = 8;
@@ -29,7 +29,7 @@ pub(super) struct Survey {
     pub(super) silent: Nodes,
     /// Those of them that are to be replaced.
     pub(super) dead: Nodes,
-    /// The commits per second of the ranges' streams, as far as they are known.
+    /// The records per second of the ranges' streams, as far as they are known.
     pub(super) loads: BTreeMap<StreamId, u64>,
 }
 

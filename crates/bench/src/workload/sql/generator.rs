@@ -102,7 +102,7 @@ impl SqlGenerator {
             SqlWorkload::Join => vec![vec![self.up_to(self.size.rows)]],
             SqlWorkload::Aggregate => vec![Vec::new()],
             SqlWorkload::TenStatements => return self.ten_statements(),
-            SqlWorkload::Insert => vec![self.sale()],
+            SqlWorkload::Insert | SqlWorkload::PlainInsert => vec![self.sale()],
             SqlWorkload::FiveInserts | SqlWorkload::FiveInsertsReadCommitted => return self.five_inserts(),
             SqlWorkload::PlpgsqlLoop => vec![vec![ITERATIONS]],
             SqlWorkload::RowTrigger => vec![vec![TRIGGER_ROWS]],

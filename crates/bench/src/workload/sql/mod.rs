@@ -42,6 +42,8 @@ pub enum SqlWorkload {
     ReadBesideWriter,
     /// Inserts a row with a serial key, three further indexes and a foreign key.
     Insert,
+    /// `insert` without the foreign key.
+    PlainInsert,
     /// A transaction of five such inserts.
     FiveInserts,
     /// `five-inserts` with `meridian.read_committed`.
@@ -92,6 +94,7 @@ impl SqlWorkload {
             Self::PointReadText => "point-read-text",
             Self::ReadBesideWriter => "read-beside-writer",
             Self::Insert => "insert",
+            Self::PlainInsert => "plain-insert",
             Self::FiveInserts => "five-inserts",
             Self::FiveInsertsReadCommitted => "five-inserts-read-committed",
             Self::TpcbReadCommitted => "tpcb-read-committed",
@@ -129,6 +132,7 @@ impl SqlWorkload {
                 COMMIT,
             ],
             Self::Insert => &[INSERT_SALE],
+            Self::PlainInsert => &["INSERT INTO visit (item, customer, amount) VALUES ($1, $2, $3)"],
             Self::FiveInserts | Self::FiveInsertsReadCommitted => &[BEGIN, INSERT_SALE, COMMIT],
             Self::PlpgsqlLoop => &["SELECT add_up($1)"],
             Self::RowTrigger => &["INSERT INTO payment (amount) SELECT generate_series(1, $1::int)"],

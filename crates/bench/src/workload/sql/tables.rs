@@ -13,12 +13,6 @@ const SHORT_VALUE_BYTES: usize = 1 << 10;
 /// pgbench has so many tellers for each branch.
 pub(super) const TELLERS: i32 = 10;
 
-const SALES: &str = "CREATE TABLE sale (
-        id bigserial PRIMARY KEY, item int NOT NULL, customer int NOT NULL REFERENCES customer,
-        amount int NOT NULL, sold_at timestamptz NOT NULL DEFAULT now());
-    CREATE INDEX ON sale (item);
-    CREATE INDEX ON sale (customer);
-    CREATE INDEX ON sale (sold_at)";
 const ROUTINES: &str = "CREATE FUNCTION add_up(n int) RETURNS bigint LANGUAGE plpgsql AS
         'DECLARE total bigint := 0; BEGIN FOR i IN 1..n LOOP total := total + i; END LOOP; RETURN total; END';
     CREATE TABLE payment (id bigserial PRIMARY KEY, amount int NOT NULL);
@@ -46,6 +40,7 @@ enum Tables {
     Customers,
     Purchases,
     Sales,
+    Visits,
     Routines,
 }
 
@@ -67,6 +62,7 @@ impl SqlWorkload {
             Self::Insert | Self::FiveInserts | Self::FiveInsertsReadCommitted => {
                 &[Tables::Customers, Tables::Sales]
             }
+            Self::PlainInsert => &[Tables::Visits],
             Self::PlpgsqlLoop | Self::RowTrigger => &[Tables::Routines],
         }
     }
@@ -84,7 +80,8 @@ pub fn create_tables(workloads: &[SqlWorkload], size: SqlSize) -> Vec<String> {
         Tables::Items => items(size.rows, size.value_bytes),
         Tables::Customers => customers(),
         Tables::Purchases => purchases(size.rows),
-        Tables::Sales => vec![SALES.to_owned()],
+        Tables::Sales => vec![serial("sale", "REFERENCES customer")],
+        Tables::Visits => vec![serial("visit", "")],
         Tables::Routines => vec![ROUTINES.to_owned()],
     });
     statements.collect()
@@ -109,6 +106,18 @@ fn items(rows: i32, value_bytes: usize) -> Vec<String> {
         "CREATE INDEX item_place ON item (place)".to_owned(),
         items,
     ]
+}
+
+/// A table with a serial key and three further indexes.
+fn serial(table: &str, reference: &str) -> String {
+    format!(
+        "CREATE TABLE {table} (
+            id bigserial PRIMARY KEY, item int NOT NULL, customer int NOT NULL {reference},
+            amount int NOT NULL, sold_at timestamptz NOT NULL DEFAULT now());
+        CREATE INDEX ON {table} (item);
+        CREATE INDEX ON {table} (customer);
+        CREATE INDEX ON {table} (sold_at)"
+    )
 }
 
 fn customers() -> Vec<String> {

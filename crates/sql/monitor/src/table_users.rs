@@ -24,10 +24,15 @@ type User = (u64, u64);
 pub(super) struct Users {
     database: String,
     storages: Vec<u32>,
+    /// Leaves out those that wait for a lock.
+    spares_waiters: bool,
 }
 
 impl Users {
     fn in_session(&self, backend: &Backend) -> Option<User> {
+        if self.spares_waiters && backend.wait_event().is_some_and(WaitEvent::is_lock) {
+            return None;
+        }
         let number = backend.transaction_using(&self.storages)?;
         let state = backend.state();
         (state.database == self.database).then_some((state.session, number))
@@ -49,14 +54,22 @@ impl Question for Users {
 impl Monitor {
     /// Waits until the present users of these tables in other sessions have ended, or until
     /// `lock_timeout`. A node that does not answer is left out, with a warning.
+    ///
+    /// `may_block`: others may wait for this session. The search for deadlocks does not know this
+    /// wait, so it then ends for each user that waits for a lock.
     pub async fn outlast_table_users(
         &self,
         context: &Context,
         store: &dyn Store,
         storages: Vec<u32>,
+        may_block: bool,
     ) -> SqlResult<()> {
         let (asker, database) = (Asker::without_run(self, context), context.database.clone());
-        let question = Users { database, storages };
+        let question = Users {
+            database,
+            storages,
+            spares_waiters: may_block,
+        };
         let (timeout_ms, began) = (Waiting::of(context).timeout_ms, (self.clock)());
         let (mut nodes, mut pause_ms) = (self.nodes(), FIRST_PAUSE_MS);
         let mut awaited: Option<BTreeSet<User>> = None;

@@ -136,6 +136,11 @@ impl WaitEvent {
         Self::Commit,
     ];
 
+    /// Whether it waits for a lock of any kind.
+    pub fn is_lock(self) -> bool {
+        !matches!(self, Self::Sleep | Self::Commit)
+    }
+
     /// `wait_event_type` and `wait_event`.
     pub fn names(self) -> (&'static str, &'static str) {
         match self {

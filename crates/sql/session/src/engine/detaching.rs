@@ -7,6 +7,7 @@
 use std::sync::{Arc, Weak};
 
 use meridian_sql_ir::catalog::{Catalog, Table};
+use meridian_sql_ir::privileges::owns;
 use meridian_sql_parser::ast::{self, DetachMode, QualifiedName, TableAction};
 use meridian_sql_types::backends::TableUser;
 use meridian_sql_types::{Oid, SqlResult};
@@ -40,7 +41,11 @@ impl EngineSession {
             unused.txn.rollback().await;
         }
         let (monitor, store) = (&self.engine.monitor, &*self.engine.store);
-        monitor.outlast_table_users(&self.context, store, storages).await
+        // Earlier statements of a pipeline share its transaction.
+        let may_block = self.open.is_some() || !self.locks.all().is_empty();
+        monitor
+            .outlast_table_users(&self.context, store, storages, may_block)
+            .await
     }
 
     fn detachable(
@@ -51,8 +56,15 @@ impl EngineSession {
         let path = self.search_path(catalog);
         let mut binder = meridian_sql_pg_catalog::binder(catalog, &self.context, &path, "", Vec::new());
         let (parent, partition) = (binder.table(parent).ok()?, binder.table(partition).ok()?);
-        (partition.parent() == Some(parent.oid) && catalog.default_partition(parent.oid).is_none())
-            .then_some(partition)
+        let is_owner = owns(
+            &self.context.roles,
+            &self.context.user,
+            catalog.object(parent.oid)?,
+        );
+        (is_owner
+            && partition.parent() == Some(parent.oid)
+            && catalog.default_partition(parent.oid).is_none())
+        .then_some(partition)
     }
 }
 

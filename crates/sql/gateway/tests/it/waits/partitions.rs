@@ -300,6 +300,32 @@ async fn a_concurrent_detachment_outlasts_the_snapshots_that_have_used_the_paren
 }
 
 #[tokio::test]
+async fn a_concurrent_detachment_awaits_no_user_that_waits_for_its_session() {
+    let script = format!(
+        "{SETUP}
+        b: SELECT pg_advisory_lock(1)
+        a: BEGIN; SELECT v FROM p WHERE k = 1 => 0
+        a: SELECT pg_advisory_xact_lock(1) => waits
+        b: {DETACH_3}
+        b: SELECT pg_advisory_unlock(1) => t
+        a resumes"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_concurrent_detachment_refuses_a_stranger_before_it_waits() {
+    let script = format!(
+        "{SETUP}
+        b: CREATE ROLE guest
+        a: BEGIN; SELECT count(*) FROM p => 2
+        b: SET lock_timeout = 20; SET ROLE guest
+        b: {DETACH_3} => error 42501"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
 async fn under_read_committed_a_concurrent_detachment_waits_for_the_writers_of_the_partition() {
     let script = format!(
         "{SETUP}

@@ -309,8 +309,8 @@ impl Context {
         Ok(value)
     }
 
-    /// [`Self::check_setting`] for what a database stores, which may be its [`REGION`].
-    pub fn check_database_setting(&self, name: &str, value: Option<&str>) -> SqlResult<String> {
+    /// [`Self::check_setting`] for what a database or a routine stores, which may be [`REGION`].
+    pub fn check_stored_setting(&self, name: &str, value: Option<&str>) -> SqlResult<String> {
         match value.filter(|_| name == REGION) {
             Some(region) => Ok(region.to_owned()),
             None => self.check_setting(name, value),

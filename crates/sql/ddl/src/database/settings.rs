@@ -58,7 +58,7 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         let settings = &mut database.properties.settings;
         let old = settings.clone();
-        self.change_settings(settings, change, Context::check_database_setting, |_| true)?;
+        self.change_settings(settings, change, Context::check_stored_setting, |_| true)?;
         self.check_region(&old, settings)
     }
 

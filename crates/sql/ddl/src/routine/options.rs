@@ -60,7 +60,12 @@ impl Ddl<'_> {
                 RoutineOption::As(_) | RoutineOption::Language(_) => {}
                 RoutineOption::SecurityDefiner(is_definer) => routine.is_security_definer = *is_definer,
                 RoutineOption::Setting(change) => {
-                    self.change_settings(&mut routine.settings, change, Context::check_setting, |_| true)?
+                    // A dump turns this off, and must restore whatever older releases have stored.
+                    let check = match self.context.settings.is_on("check_function_bodies") {
+                        true => Context::check_setting,
+                        false => Context::check_stored_setting,
+                    };
+                    self.change_settings(&mut routine.settings, change, check, |_| true)?
                 }
                 _ if routine.is_procedure => {
                     return Err(invalid("invalid attribute in procedure definition"));

@@ -178,5 +178,7 @@ async fn a_scan_shows_the_partitions_that_remain() {
         )
         .await;
         assert_eq!(late.concat().contains("Further Pruning"), setting == "on");
+        let listed = rows(&client, "EXPLAIN (SETTINGS) TABLE t").await.concat();
+        assert_eq!(listed.contains("enable_partition_pruning"), setting == "off");
     }
 }

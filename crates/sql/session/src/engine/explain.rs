@@ -206,9 +206,10 @@ async fn plan(frame: &Frame, text: &str, statement: &ast::Statement, options: Op
 
 /// The search path and the tuning settings, as far as they differ from their defaults.
 fn changed_settings(settings: &Settings) -> Vec<(&'static str, String)> {
-    const EFFECTIVE: [&str; 8] = [
+    const EFFECTIVE: [&str; 9] = [
         "enable_hashjoin",
         "enable_nestloop",
+        "enable_partition_pruning",
         "enable_seqscan",
         "hash_mem_multiplier",
         "meridian.optimizer",

@@ -2,7 +2,7 @@
 start_regions
 var=$dir/var
 
-# Writes to both ranges. After each repair, the north must have all that was written.
+# Writes to two ranges. After each repair, the north must have all that was written.
 written=0
 write() {
     written=$((written + 1))

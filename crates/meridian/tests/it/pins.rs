@@ -168,27 +168,8 @@ async fn the_pin_of_a_database_covers_what_has_no_other_and_ends_with_it() {
         let hint = error.as_db_error().unwrap().hint();
         assert_eq!(hint, Some("Available regions: a, b."), "{statement}");
     }
-    let later = connect(&cluster, 0, "shop").await;
-    assert_eq!(text(&later, "SHOW meridian.region").await, "b");
     for statement in [
-        "SET meridian.region = 'a'",
-        "SELECT set_config('Meridian.Region', 'a', true)",
-        "CREATE FUNCTION f() RETURNS int SET meridian.region = 'a' RETURN 1",
         "ALTER ROLE ALL SET meridian.region = 'a'",
-    ] {
-        let error = later.batch_execute(statement).await.unwrap_err();
-        let hint = error.as_db_error().unwrap().hint().unwrap_or_default();
-        assert!(hint.starts_with("Use ALTER TABLE"), "{statement}: {error:?}");
-    }
-    // What older releases have accepted still restores, runs and connects.
-    let dumped = "SET check_function_bodies = off;
-        CREATE FUNCTION f() RETURNS text LANGUAGE sql SET meridian.region = 'a' AS $$SELECT 'runs'::text$$";
-    later.batch_execute(dumped).await.unwrap();
-    assert_eq!(text(&later, "SELECT f()").await, "runs");
-    let with_option = connect(&cluster, 0, "shop options='-c meridian.region=a'").await;
-    assert_eq!(text(&with_option, "SHOW meridian.region").await, "b");
-    drop((later, with_option));
-    for statement in [
         "ALTER TABLE t SET (meridian.regions = 'a')",
         "CREATE INDEX ON t (id) WITH (meridian.region = 'a')",
     ] {

@@ -1,10 +1,12 @@
 //! The parameter that pins a table or a database to a region. A job of each node tells the cluster.
 
 use meridian_sql_ir::features::Feature;
-pub(crate) use meridian_sql_types::settings::REGION;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::Ddl;
+
+/// Its name among the parameters of a table, and among the settings of a database.
+pub(crate) const REGION: &str = "meridian.region";
 
 /// The region that the parameters of a table, or the settings of a database, name.
 pub fn pinned_region(parameters: &[(String, String)]) -> Option<&str> {

@@ -35,8 +35,6 @@ const DEFAULT_ISOLATION: &str = "default_transaction_isolation";
 const READ_COMMITTED: &str = "meridian.read_committed";
 /// What RESET stores for [`DEFAULT_ISOLATION`], so that it follows [`READ_COMMITTED`] again.
 const UNSET: &str = "";
-/// Pins a table or a database to a region. It is stored among the settings of a database.
-pub const REGION: &str = "meridian.region";
 
 /// Where the value comes from with which a session begins. Later ones take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -278,14 +276,6 @@ impl Context {
         let reset_value = || stored(&self.settings.0.initial, name);
         let Some(setting) = find(name) else {
             check_custom_name(name)?;
-            if name == REGION && value.is_some() {
-                let what = format!("parameter \"{REGION}\" can be set only for a table or a database");
-                return Err(
-                    SqlError::new(state::CANT_CHANGE_RUNTIME_PARAM, what).hint(format!(
-                        "Use ALTER TABLE … SET ({REGION} = …) or ALTER DATABASE … SET {REGION} = …."
-                    )),
-                );
-            }
             return Ok(value.unwrap_or_else(reset_value).to_owned());
         };
         match setting.access {
@@ -307,14 +297,6 @@ impl Context {
                 .hint(format!("The only possible value is \"{}\".", setting.default)));
         }
         Ok(value)
-    }
-
-    /// [`Self::check_setting`] for what a database or a routine stores, which may be [`REGION`].
-    pub fn check_stored_setting(&self, name: &str, value: Option<&str>) -> SqlResult<String> {
-        match value.filter(|_| name == REGION) {
-            Some(region) => Ok(region.to_owned()),
-            None => self.check_setting(name, value),
-        }
     }
 
     /// Gives a setting a value that [`Self::check_setting`] has returned. `is_local`: only until

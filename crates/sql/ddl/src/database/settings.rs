@@ -7,8 +7,9 @@ use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use meridian_sql_parser::ast::{self, Role, SettingChange};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::is_predefined;
-use meridian_sql_types::{Context, SqlError, SqlResult, settings};
+use meridian_sql_types::{SqlError, SqlResult, settings};
 
+use crate::region::{REGION, pinned_region};
 use crate::{Ddl, setting_text, zone_of_interval};
 
 impl Ddl<'_> {
@@ -38,9 +39,13 @@ impl Ddl<'_> {
         };
         // As in PostgreSQL, custom settings of a role are for superusers.
         let is_superuser = roles.is_superuser(&self.context.user);
-        self.change_settings(assignments, change, Context::check_setting, |name| {
+        self.change_settings(assignments, change, |name| {
             is_superuser || settings::find(name).is_some()
         })?;
+        if pinned_region(assignments).is_some() {
+            let what = format!("parameter \"{REGION}\" cannot be set for a role");
+            return Err(SqlError::invalid_value(what).hint("Use ALTER DATABASE or ALTER TABLE."));
+        }
         // DROP DATABASE leaves its entries, because no other database gets its number.
         let others = Database::load_all(txn).await?;
         let exists = |number: u32| number == 0 || others.iter().any(|other| other.number == number);
@@ -58,7 +63,7 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         let settings = &mut database.properties.settings;
         let old = settings.clone();
-        self.change_settings(settings, change, Context::check_stored_setting, |_| true)?;
+        self.change_settings(settings, change, |_| true)?;
         self.check_region(&old, settings)
     }
 
@@ -101,7 +106,6 @@ impl Ddl<'_> {
         &self,
         list: &mut Assignments,
         change: &SettingChange,
-        check: fn(&Context, &str, Option<&str>) -> SqlResult<String>,
         is_allowed: impl Fn(&str) -> bool,
     ) -> SqlResult<()> {
         let (name, value) = match change {
@@ -118,7 +122,7 @@ impl Ddl<'_> {
             return Ok(());
         }
         let name = name.to_ascii_lowercase();
-        check(self.context, &name, value.as_deref())?;
+        self.context.check_setting(&name, value.as_deref())?;
         if !is_allowed(&name) {
             return Err(refusal(
                 self.context,

@@ -4,7 +4,7 @@ use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Parallel};
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::{self, RoutineOption};
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::invalid;
 use crate::Ddl;
@@ -60,12 +60,7 @@ impl Ddl<'_> {
                 RoutineOption::As(_) | RoutineOption::Language(_) => {}
                 RoutineOption::SecurityDefiner(is_definer) => routine.is_security_definer = *is_definer,
                 RoutineOption::Setting(change) => {
-                    // A dump turns this off, and must restore whatever older releases have stored.
-                    let check = match self.context.settings.is_on("check_function_bodies") {
-                        true => Context::check_setting,
-                        false => Context::check_stored_setting,
-                    };
-                    self.change_settings(&mut routine.settings, change, check, |_| true)?
+                    self.change_settings(&mut routine.settings, change, |_| true)?
                 }
                 _ if routine.is_procedure => {
                     return Err(invalid("invalid attribute in procedure definition"));

@@ -248,6 +248,7 @@ async fn every_user_may_set_what_earlier_releases_accepted() {
     let texts = [
         "CREATE ROLE ann; SET ROLE ann; SET lc_messages = 'en_US.UTF-8'",
         "SET pg_stat_statements.max = 10000; SET pg_stat_statements.save = on",
+        "SET meridian.region = 'a'; RESET meridian.region",
         "SELECT 1 AS one",
         "SET pg_stat_statements.track_planning = on",
         "SELECT 1 AS one",
@@ -259,7 +260,7 @@ async fn every_user_may_set_what_earlier_releases_accepted() {
             .iter()
             .filter(|text| text.contains("has no effect"))
             .count(),
-        2
+        3
     );
     let counts = "SELECT calls, plans FROM pg_stat_statements WHERE query = 'SELECT $1 AS one'";
     assert_eq!(rows(&client, counts).await, ["2|1"]);

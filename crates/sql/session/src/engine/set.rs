@@ -21,6 +21,9 @@ fn why_without_effect(name: &str, value: &str) -> Option<&'static str> {
         "lc_monetary" | "lc_numeric" | "lc_time" if !is_c_locale() => {
             Some("to_char() and to_number() always use the locale C")
         }
+        "meridian.region" if !value.is_empty() => {
+            Some("pin a table with ALTER TABLE, or a database with ALTER DATABASE")
+        }
         "pg_stat_statements.max" => Some("a node takes it from [cluster.sql] when it starts"),
         "pg_stat_statements.save" if value == "on" => Some("a node keeps its statistics only in memory"),
         _ => None,

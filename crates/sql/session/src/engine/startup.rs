@@ -8,7 +8,7 @@ use meridian_sql_types::context::Clock;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::Notice;
-use meridian_sql_types::settings::{REGION, Source};
+use meridian_sql_types::settings::Source;
 use meridian_sql_types::{Context, SqlError, SqlResult, random};
 
 use super::Engine;
@@ -89,11 +89,7 @@ pub(super) fn initial_context(
             let what = "a session cannot begin with another session authorization";
             return Err(SqlError::new(state::CANT_CHANGE_RUNTIME_PARAM, what).hint("Set role instead."));
         }
-        let value = match source == Source::Database {
-            true => context.check_stored_setting(&name, Some(value))?,
-            false => context.check_setting(&name, Some(value))?,
-        };
-        context.assign_setting(&name, &value, false)?;
+        context.assign_setting(&name, &context.check_setting(&name, Some(value))?, false)?;
         sources.insert(name, source);
         Ok(())
     };
@@ -117,11 +113,7 @@ pub(super) fn initial_context(
         }
     }
     for setting in given.client {
-        match set(&mut context, Source::Client, setting) {
-            // Clients could connect with it before 0.1.42.
-            Err(error) if setting.0.eq_ignore_ascii_case(REGION) => warnings.push(Notice::warning(error)),
-            result => result?,
-        }
+        set(&mut context, Source::Client, setting)?;
     }
     context.publish_superuser();
     let properties = &database.properties;

@@ -130,8 +130,7 @@ fn with_requests(base: &Context, requests: &[SettingRequest]) -> SqlResult<Conte
 /// Gives a context the settings of a routine.
 pub(super) fn apply_settings(context: &mut Context, routine: &Routine) -> SqlResult<()> {
     routine.settings.iter().try_for_each(|(name, value)| {
-        // A routine from a release before 0.1.42 may have a region, which pins nothing.
-        let value = context.check_stored_setting(name, Some(value))?;
+        let value = context.check_setting(name, Some(value))?;
         context.assign_setting(name, &value, true)
     })
 }

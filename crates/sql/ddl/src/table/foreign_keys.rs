@@ -207,7 +207,7 @@ fn referenced_key(parent: &Table, names: &[Ident]) -> SqlResult<Vec<u32>> {
         ))
     };
     if names.is_empty() {
-        return match parent.primary_key() {
+        return match parent.primary_key().filter(|key| key.has_all_rows()) {
             None => refuse(state::UNDEFINED_OBJECT, "there is no primary key"),
             Some(key) if key.is_deferrable => refuse(
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,

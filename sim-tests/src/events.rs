@@ -62,6 +62,8 @@ pub struct Decided {
     pub attempt: u32,
     /// Its snapshot; the last one if it has taken several.
     pub start: Timestamp,
+    /// Its first snapshot, if it has taken several (R25) or is a further run (R22a).
+    pub first_start: Option<Timestamp>,
     /// A blind write: it read nothing, so it counts as begun just before its commit.
     pub is_blind: bool,
     /// Its commit timestamp.

@@ -108,6 +108,7 @@ fn adjudicator(name: &str, fields: &Fields) -> Result<Event, String> {
             txn: fields.txn()?,
             attempt: attempt(fields)?,
             start: timestamp("start")?,
+            first_start: Some(timestamp("first_start")?).filter(|first| *first != Timestamp::ZERO),
             is_blind: fields.flag("blind")?,
             commit: timestamp("commit")?,
             written: fields.keys("written")?,

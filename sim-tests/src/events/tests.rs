@@ -47,7 +47,7 @@ fn keys_and_ranges_of_any_bytes_are_read_back() {
         tracing::trace!(
             target: TARGET, event = "decided", stream = 1_u64, epoch = 2_u64, lsn = 3_u64, txn, attempt = number,
             start = 4_u64, blind = true, commit = u64::MAX, ?written, ?deleted, ?checked,
-            ?earlier, repeated = ?written
+            ?earlier, first_start = 1_u64, repeated = ?written
         );
     });
     let expected = Decided {
@@ -56,6 +56,7 @@ fn keys_and_ranges_of_any_bytes_are_read_back() {
         txn: TxnId(Uuid::from_u128(txn)),
         attempt: 3,
         start: Timestamp(4),
+        first_start: Some(Timestamp(1)),
         is_blind: true,
         commit: Timestamp::MAX,
         earlier: earlier
@@ -78,7 +79,8 @@ fn the_participants_of_a_decision_are_read_back() {
     let read = logged(|| {
         tracing::trace!(
             target: TARGET, event = "decided", stream = 1_u64, epoch = 2_u64, lsn = 3_u64, txn = 1_u128,
-            attempt = 1_u32, start = 4_u64, blind = false, commit = 5_u64, written = ?none, checked = ?none, ?participants
+            attempt = 1_u32, start = 4_u64, blind = false, commit = 5_u64, written = ?none, checked = ?none,
+            first_start = 0_u64, ?participants
         );
     });
     match read {

@@ -1,13 +1,14 @@
 //! R26. For every committed T of which an addition was repeated: no other transaction committed a W
-//! in one of T's `addition_reads`, in any range, with T.start < W.commit < T.commit. And if a
-//! participant has repeated it on one of its own records, that was committed before T was decided.
+//! in one of T's `addition_reads`, in any range, with T.first_start < W.commit < T.commit. And if
+//! a participant has repeated it on one of its own records, that very record was committed before T
+//! was decided.
 //!
 //! So T equals a transaction that has run again. Events hold no values: the workloads that add
 //! check those.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Epoch, Key, Lsn, StreamId, Timestamp, TxnId};
+use meridian_types::{Epoch, Key, Position, StreamId, Timestamp, TxnId};
 
 use super::log::versions;
 use super::{Log, Violation};
@@ -35,12 +36,15 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
 fn changed_reads(log: &Log<'_>) -> Vec<Violation> {
     let versions = versions(log);
     let mut elsewhere: BTreeMap<Attempt, Vec<&Key>> = BTreeMap::new();
+    let mut refreshed = BTreeSet::new();
     for (_, logged) in log.all() {
-        if let Event::Voted(voted) = &logged.event {
-            elsewhere
-                .entry(voted_on(voted))
-                .or_default()
-                .extend(&voted.addition_reads);
+        match &logged.event {
+            Event::Voted(voted) => {
+                let reads = elsewhere.entry(voted_on(voted)).or_default();
+                reads.extend(&voted.addition_reads);
+            }
+            Event::Refreshed { txn, start } => refreshed.extend([(*txn, *start)]),
+            _ => {}
         }
     }
     let mut violations = Vec::new();
@@ -49,8 +53,11 @@ fn changed_reads(log: &Log<'_>) -> Vec<Violation> {
         .filter(|(_, decided)| !decided.repeated.is_empty())
     {
         let txn = Short(decided.txn);
-        let is_during = |commit: Timestamp| decided.start < commit && commit < decided.commit;
         let voted = elsewhere.remove(&attempt_of(decided)).unwrap_or_default();
+        // A further run (R22a) names a time before its snapshot, which participants do not learn.
+        let counts = voted.is_empty() || refreshed.contains(&(decided.txn, decided.start));
+        let since = decided.first_start.filter(|_| counts).unwrap_or(decided.start);
+        let is_during = |commit: Timestamp| since < commit && commit < decided.commit;
         for key in decided.addition_reads.iter().chain(voted) {
             let mut of_key = versions.get(key.as_ref()).into_iter().flatten();
             if let Some((_, writer)) = of_key.find(|(commit, _)| is_during(*commit)) {
@@ -63,36 +70,34 @@ fn changed_reads(log: &Log<'_>) -> Vec<Violation> {
 }
 
 fn uncommitted_bases(log: &Log<'_>) -> Vec<Violation> {
-    let mut counted: BTreeMap<StreamId, Lsn> = BTreeMap::new();
-    let mut last_records: BTreeMap<(StreamId, Epoch, &Key), (Lsn, usize)> = BTreeMap::new();
-    let mut bases = BTreeMap::new();
+    let mut last_records: BTreeMap<(StreamId, Epoch, &Key), (Position, usize)> = BTreeMap::new();
+    // For each owner that has voted: when its basis was committed, and the event of that record.
+    let mut bases: BTreeMap<_, BTreeMap<Epoch, (usize, usize)>> = BTreeMap::new();
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         match &logged.event {
-            Event::Counted { stream, at, .. } => {
-                let known = counted.entry(*stream).or_default();
-                *known = at.lsn.max(*known);
-            }
             Event::Voted(voted) => {
                 for key in &voted.written {
-                    let last = last_records.get(&(voted.stream, voted.epoch, key)).copied();
-                    // A repeated vote has the values of the first.
-                    bases
-                        .entry((voted_on(voted), key))
-                        .or_insert((voted.stream, last));
+                    let last = last_records.get(&(voted.stream, voted.epoch, key));
+                    let basis = last.map(|(at, record)| (committed_by(log, voted.stream, *at), *record));
+                    let votes = bases.entry((voted_on(voted), key)).or_default();
+                    // A repeated vote of one owner has the values of the first.
+                    votes.entry(voted.epoch).or_insert(basis.unwrap_or_default());
                 }
             }
             Event::Decided(decided) => {
                 for key in &decided.repeated {
-                    if let Some((stream, Some((lsn, basis)))) = bases.get(&(attempt_of(decided), key))
-                        && counted.get(stream).is_none_or(|known| known < lsn)
+                    // No event says whose vote the home has counted.
+                    let votes = bases.get(&(attempt_of(decided), key));
+                    if let Some((committed, record)) = votes.and_then(|votes| votes.values().min())
+                        && *committed > index
                     {
                         let what = format!("{} builds on a write of {key} in flight", Short(decided.txn));
-                        violations.push(Violation::shown(NAME, what, log.events, [*basis, index]));
+                        violations.push(Violation::shown(NAME, what, log.events, [*record, index]));
                     }
                 }
                 for key in &decided.written {
-                    last_records.insert((decided.stream, decided.at.epoch, key), (decided.at.lsn, index));
+                    last_records.insert((decided.stream, decided.at.epoch, key), (decided.at, index));
                 }
             }
             _ => {}
@@ -101,10 +106,21 @@ fn uncommitted_bases(log: &Log<'_>) -> Vec<Violation> {
     violations
 }
 
+/// The first event that shows the entry as committed; `usize::MAX` if it never is.
+fn committed_by(log: &Log<'_>, stream: StreamId, at: Position) -> usize {
+    let entry = log
+        .streams
+        .get(&stream)
+        .and_then(|log| log.committed.get(&at.lsn));
+    entry
+        .filter(|entry| entry.at == at)
+        .map_or(usize::MAX, |entry| entry.index)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::{changed, counted, decided, judge, opening, voted};
+    use crate::invariants::testing::{changed, counted, decided, judge, opening, txn, voted};
 
     /// A vote of stream 1 on T2, whose home is `home`.
     fn vote(home: u64, written: &str, read: &str) -> Event {
@@ -138,8 +154,25 @@ mod tests {
     }
 
     #[test]
+    fn other_reads_count_from_the_first_snapshot() {
+        let history = |at_home: &str, before: &[Event]| {
+            let repeating = changed(decided(1, 3, 2, 15, 20, "n"), |decided| {
+                (decided.first_start, decided.repeated) = (Some(Timestamp(5)), vec!["n".into()]);
+                decided.addition_reads = vec![at_home.into()];
+            });
+            let first = [opening(1, 1, (0, 0), 0), decided(1, 2, 1, 5, 10, "y")];
+            let events = [&first, before, &[repeating, counted(1, 1, 3)]].concat();
+            judge(check, events.into_iter().map(|event| ("a-1", event))).len()
+        };
+        assert_eq!([history("x", &[]), history("y", &[])], [0, 1]);
+        let (txn, start) = (txn(2), Timestamp(15));
+        let events = [vote(1, "", "y"), Event::Refreshed { txn, start }];
+        assert_eq!([history("x", &events[..1]), history("x", &events)], [0, 1]);
+    }
+
+    #[test]
     fn a_participant_builds_only_on_committed_records() {
-        let history = |up_to| {
+        let history = |then: &[Event]| {
             let repeating = changed(decided(1, 2, 2, 5, 20, "n"), |decided| {
                 (decided.stream, decided.repeated) = (StreamId(2), vec!["n".into()]);
             });
@@ -147,11 +180,17 @@ mod tests {
                 opening(1, 1, (0, 0), 0),
                 decided(1, 2, 1, 5, 10, "n"),
                 vote(2, "n", "x"),
-                counted(1, 1, up_to),
-                repeating,
             ];
-            judge(check, events.map(|event| ("a-1", event))).len()
+            let events = [&events, then, &[repeating]].concat();
+            judge(check, events.into_iter().map(|event| ("a-1", event))).len()
         };
-        assert_eq!([history(2), history(1)], [0, 1]);
+        assert_eq!(
+            [history(&[counted(1, 1, 2)]), history(&[counted(1, 1, 1)])],
+            [0, 1]
+        );
+        // A takeover drops the record, and only then does the new owner vote.
+        let again = Event::Voted(voted(2, 2, (8, 30), "n", ""));
+        let events = [opening(2, 2, (1, 1), 0), counted(2, 2, 2), again];
+        assert_eq!([history(&events[..2]), history(&events)], [1, 0]);
     }
 }

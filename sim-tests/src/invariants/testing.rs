@@ -152,6 +152,7 @@ pub fn checking(
         txn: txn(number),
         attempt: 1,
         start: Timestamp(start),
+        first_start: None,
         is_blind: false,
         commit: Timestamp(commit),
         written: keys(written),

@@ -60,7 +60,7 @@ use crate::cluster::Role;
 use crate::cluster::watched::Values;
 use crate::events::{LoggedEvent, Short};
 use crate::history::Txn;
-use crate::plan::{MAY_CROSS, Plan};
+use crate::plan::{MAY_CROSS, Plan, Scenario};
 
 pub use log::Log;
 pub use stream_log::StreamLog;
@@ -236,6 +236,9 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     violations.extend(rules.iter().flat_map(|check| check(&log)));
     if MAY_CROSS {
         violations.extend(r19_floors::asked(&log));
+    }
+    if evidence.plan.is_quiet || evidence.plan.scenario == Some(Scenario::RoundTrips) {
+        violations.extend(r23_locks::mirrors(&log));
     }
     if !evidence.plan.clocks_beyond_bound {
         violations.extend(of_clocks.iter().flat_map(|check| check(&log)));

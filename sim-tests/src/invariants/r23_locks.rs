@@ -3,6 +3,10 @@
 //!
 //! - **Exclusion.** One is not granted while the other is held and has not yielded. A firm lock
 //!   never yields. At a mirror (R36), two locks may overlap unless one is a weak table lock.
+//! - **Mirrors.** If no lock is ever lost: when a commit passes an owner, no firm lock of its
+//!   session there conflicts with an older, unyielded weak lock at any range (R36). Only the commit
+//!   shows that the request was complete: a trial (R23b) may get a part of the ranges. A younger
+//!   weak lock may have followed a release that is still on its way here.
 //! - **Queues.** One is not granted while the other has waited for longer, unless the owner names
 //!   one of the rule's exceptions.
 //! - **Grants.** For every answer with `newest`, and every committed T that writes one of its keys
@@ -16,12 +20,13 @@ use std::collections::BTreeMap;
 
 use meridian_types::{Epoch, StreamId, TxnId};
 
-use super::lock_tables::{Entry, Tables, conflict, is_weak, replay};
+use super::lock_tables::{Entry, Table, Tables, conflict, is_weak, replay};
 use super::log::writes;
 use super::{Log, Violation};
 use crate::events::{Cycle, Event, LockEvent, Seconds, Short, ShortSession};
 
 const EXCLUSION: &str = "R23 locks exclude each other";
+const MIRRORS: &str = "R36 table locks exclude each other across ranges";
 const QUEUES: &str = "R23 no waiter is overtaken";
 const GRANTS: &str = "R23 a grant names the newest write";
 const DEADLOCKS: &str = "R23 deadlocks are cycles";
@@ -52,6 +57,31 @@ pub fn exclusion(log: &Log<'_>) -> Vec<Violation> {
             let what = format!("the lock {} {what}", held.claim);
             Violation::shown(EXCLUSION, what, log.events, [held.index, index])
         }));
+    });
+    violations
+}
+
+/// Compares the locks under which a transaction commits with the weak locks of all ranges.
+pub fn mirrors(log: &Log<'_>) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    replay(log, |index, event, table, tables| {
+        let LockEvent::Passed(passed) = event else {
+            return;
+        };
+        let is_own = |own: &&Entry<'_>| own.is_firm && own.claim.locker.session == passed.session;
+        for own in table.held.iter().filter(is_own) {
+            let all = tables.values().flat_map(Table::unyielded);
+            let mut older = all.filter(|held| held.index < own.index);
+            if let Some(weak) = older.find(|held| conflict(own.claim, held.claim) && is_weak(held.claim)) {
+                let what = format!("{} is granted beside {}", own.claim, weak.claim);
+                violations.push(Violation::shown(
+                    MIRRORS,
+                    what,
+                    log.events,
+                    [weak.index, own.index, index],
+                ));
+            }
+        }
     });
     violations
 }
@@ -177,12 +207,13 @@ fn is_cycle(session: u64, cycle: &[u64], waits_for: impl Fn(u64, u64) -> bool) -
 
 #[cfg(test)]
 mod tests {
-    use meridian_types::LockMode::{ForShare, ForUpdate};
+    use meridian_types::LockMode::{AccessExclusive, ForShare, ForUpdate, RowExclusive};
     use meridian_types::{KeyRange, Timestamp};
 
     use super::*;
+    use crate::events::Passed;
     use crate::invariants::testing::{
-        claim, counted, decided, granted, in_stream, judge, lock, opening, voted,
+        claim, counted, decided, granted, in_stream, judge, lock, opening, txn, voted,
     };
 
     fn of_one_owner(check: fn(&Log<'_>) -> Vec<Violation>, events: impl IntoIterator<Item = Event>) -> usize {
@@ -215,6 +246,36 @@ mod tests {
         assert_eq!(after(granted(2, "k", ForShare)), 1);
         let yielded = lock(LockEvent::Yielded(claim(1, "k", ForUpdate)));
         assert_eq!(of_one_owner(exclusion, [firm_and_ahead(1), yielded]), 1);
+    }
+
+    #[test]
+    fn a_strong_lock_commits_beside_no_weak_one_of_another_range() {
+        let grant = |session, mode| {
+            let mut claim = claim(session, "", mode);
+            claim.lock.key = b"\xffSt\0\0\x40\0".as_slice().into();
+            lock(LockEvent::Granted {
+                claim,
+                is_firm: true,
+                is_ahead: false,
+                is_mirror: mode == RowExclusive,
+            })
+        };
+        let passes = |session| {
+            lock(LockEvent::Passed(Passed {
+                txn: txn(1),
+                session,
+                written: Vec::new(),
+                deleted: Vec::new(),
+                checked: Vec::new(),
+                added: Vec::new(),
+            }))
+        };
+        let weak = |session| in_stream(2, grant(session, RowExclusive));
+        let strong = || grant(1, AccessExclusive);
+        assert_eq!(of_one_owner(mirrors, [weak(2), strong(), passes(1)]), 1);
+        assert_eq!(of_one_owner(mirrors, [weak(1), strong(), passes(1)]), 0);
+        assert_eq!(of_one_owner(mirrors, [weak(2), strong(), passes(3)]), 0);
+        assert_eq!(of_one_owner(mirrors, [strong(), weak(2), passes(1)]), 0);
     }
 
     #[test]

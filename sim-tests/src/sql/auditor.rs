@@ -188,7 +188,7 @@ const fn rule(work: Work) -> &'static str {
         Work::Forms => "SQL: rows fit the schema",
         Work::Loads => "SQL: COPY is seen as a whole",
         Work::Piles => "SQL: a bulk load loses no row of others",
-        Work::Rooms => "SQL: holders of a lock exclude each other",
+        Work::Rooms => "SQL: locks and SERIALIZABLE prevent write skew",
         Work::Payments => "SQL: migrations lose no row of others",
         Work::Jobs => "SQL: every job is done once",
         Work::Desks | Work::Permits => "SQL: locks exclude each other at every level",

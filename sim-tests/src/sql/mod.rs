@@ -18,7 +18,7 @@
 //! | `forms` | all rows fit the present schema, and none went into a table that was gone |
 //! | `loads` | the rows of one COPY become visible atomically |
 //! | `piles` | a bulk load into an empty table loses no row of others |
-//! | `rooms` | holders of a lock never book a room beyond its capacity |
+//! | `rooms` | no room is booked beyond its capacity, under a lock or SERIALIZABLE |
 //! | `payments` | migrations lose no row of others, and no insert overwrites another |
 //! | `serials` | no sequence value is handed out twice, or after it has become void |
 //! | `jobs` | every job is done once |
@@ -132,7 +132,7 @@ pub enum Work {
     Loads,
     /// Single rows and COPY into a table that is often empty.
     Piles,
-    /// Bookings under row and table locks.
+    /// Bookings under row and table locks, or SERIALIZABLE.
     Rooms,
     /// Rows in a table that migrations copy and replace.
     Payments,

@@ -1,5 +1,5 @@
-//! Rooms that are booked if they have space. Bookings are different rows, so only a lock keeps two
-//! transactions from taking the last place.
+//! Rooms that are booked if they have space. Bookings are different rows, so only a lock or
+//! SERIALIZABLE keeps two transactions from taking the last place.
 //!
 //! ```text
 //! in every snapshot: ∀ room: |bookings of the room| ≤ CAPACITY
@@ -11,7 +11,8 @@ use rand::rngs::StdRng;
 
 use super::session::{Session, integer};
 
-const ROOMS: u32 = 2;
+/// The room that is booked under SERIALIZABLE, without a lock. Those before it have a row to lock.
+const UNLOCKED: u32 = 2;
 const CAPACITY: i64 = 1;
 
 pub(super) const SETUP: &str = "
@@ -21,9 +22,10 @@ pub(super) const SETUP: &str = "
     CREATE TABLE booking (id bigint PRIMARY KEY, room int NOT NULL);";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
-    let room = rng.random_range(0..ROOMS);
-    // Each of these excludes all the others.
-    let lock = match rng.random_range(0..8) {
+    let room = rng.random_range(0..=UNLOCKED);
+    let guard = match rng.random_range(0..8) {
+        0..5 if room == UNLOCKED => "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE".to_owned(),
+        // Each of these excludes all the others.
         0 | 1 => format!("SELECT id FROM room WHERE id = {room} FOR UPDATE"),
         2 => format!("SELECT * FROM room_name WHERE name = 'room {room}' FOR NO KEY UPDATE"),
         3 => format!("UPDATE room SET name = name WHERE id = {room}"),
@@ -35,9 +37,12 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
             return session.run(&text).await.map(|_| ());
         }
     };
-    session.run(&format!("BEGIN; {lock}")).await?;
+    session.run(&format!("BEGIN; {guard}")).await?;
     let count = format!("SELECT count(*) FROM booking WHERE room = {room}");
     if integer(&session.run(&count).await?, 0) < CAPACITY {
+        if room == UNLOCKED {
+            session.think().await;
+        }
         let id = rng.random::<u32>();
         session
             .run(&format!("INSERT INTO booking VALUES ({id}, {room})"))

@@ -19,6 +19,7 @@ use rand::{Rng, SeedableRng};
 use super::OPERATOR;
 use crate::cluster::Shared;
 use crate::mutation::Mutation;
+use crate::plan::TableSplits;
 use crate::seams::derive;
 use crate::sql::stored;
 
@@ -72,7 +73,15 @@ impl<'a> Divider<'a> {
                     .unwrap_or_default(),
             );
         }
-        self.request(&keys).await;
+        // The borders of the plan may lie in tables that do not exist.
+        let is_in_table = TableKey::parse(at.as_ref()).is_some() && !borders.contains(at);
+        let splits = self.shared.plan.sql.as_ref().map(|sql| sql.splits);
+        if self.request(&keys).await {
+            tracing::trace!(target: PATHS, path = "range-divided");
+            if is_in_table && splits == Some(TableSplits::DuringWork) {
+                tracing::trace!(target: PATHS, path = "table-divided");
+            }
+        }
         true
     }
 
@@ -97,13 +106,16 @@ impl<'a> Divider<'a> {
         spans.into_iter().map(|keys| Span { keys, stripes }).collect()
     }
 
-    async fn request(&mut self, keys: &KeySet) {
+    /// Whether the division was accepted.
+    async fn request(&mut self, keys: &KeySet) -> bool {
         let (map, rng) = (self.shared.newest_map(), &mut self.rng);
         let holders = map
             .entries
             .iter()
             .filter(|range| !range.set.intersection(keys).is_empty());
-        let Some(source) = holders.choose(rng) else { return };
+        let Some(source) = holders.choose(rng) else {
+            return false;
+        };
         let other = map
             .entries
             .iter()
@@ -134,8 +146,6 @@ impl<'a> Divider<'a> {
             known_version: map.version,
             change: Some(change_request::Change::Balance(change)),
         };
-        if map_change::request(&self.network, &map, request).await == Some(Ok(())) {
-            tracing::trace!(target: PATHS, path = "range-divided");
-        }
+        map_change::request(&self.network, &map, request).await == Some(Ok(()))
     }
 }

@@ -1,9 +1,10 @@
 //! Tables whose later rows are owned in the client's region (R36): what their transactions cost,
 //! and that their weak locks still exclude strong ones.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::{Either, join, select};
 use meridian_sql::catalog::keys;
 use meridian_sql::error::state;
 use meridian_sql::{Datum, encoding};
@@ -81,7 +82,7 @@ pub(super) async fn check_locks(shared: &Shared, control: &Control, near: &Port,
     // The owner checks the commit, because it has a row too.
     let both = format!("BEGIN; {update}; UPDATE shelf SET note = 'x' WHERE id = 991");
     weak.exchange(&both, SIMPLE).await??;
-    is_locked(&mut strong).await?;
+    is_locked(shared, &mut strong).await?;
     waits(shared, (&mut weak, "COMMIT"), (&mut strong, "BEGIN; LOCK shelf")).await?;
     is_listed_once(&mut weak, "AccessExclusiveLock").await?;
     let blocked = format!("BEGIN; {update}");
@@ -123,7 +124,7 @@ pub(super) async fn check_locks(shared: &Shared, control: &Control, near: &Port,
         .await??;
     place(control, vec![(border, Region::A)]).await;
     pause(shared, HELD_FOR).await;
-    is_locked(&mut strong).await?;
+    is_locked(shared, &mut strong).await?;
     is_listed_once(&mut strong, "RowShareLock").await?;
     weak.exchange("COMMIT", SIMPLE).await??;
     Ok(())
@@ -150,8 +151,18 @@ async fn waits(
     Ok(())
 }
 
-async fn is_locked(session: &mut Connection) -> Outcome<()> {
-    let answer = session.exchange("BEGIN; LOCK shelf NOWAIT", SIMPLE).await?;
+async fn is_locked(shared: &Shared, session: &mut Connection) -> Outcome<()> {
+    // If it gets the lock, its commit shows that to the checker of events, and may retry for long.
+    let text = "BEGIN; LOCK shelf NOWAIT; UPDATE shelf SET note = 'z' WHERE id = 990; COMMIT";
+    let answer = match select(
+        pin!(session.exchange(text, SIMPLE)),
+        pin!(pause(shared, HELD_FOR)),
+    )
+    .await
+    {
+        Either::Left((answer, _)) => answer?,
+        Either::Right(_) => return Err("LOCK NOWAIT has not failed beside a weak lock at a mirror".into()),
+    };
     session.exchange("ROLLBACK", SIMPLE).await??;
     match answer {
         Err(error) if error.code == state::LOCK_NOT_AVAILABLE => Ok(()),

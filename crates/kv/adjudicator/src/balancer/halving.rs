@@ -27,7 +27,7 @@ const DIVIDED_TABLE_COST: f64 = 1.2;
 /// So does every scan of a striped one.
 const STRIPES_COST: f64 = 1.3;
 /// A key is hot if more than this share of the requests have it.
-const HOT_SHARE: f64 = 0.04;
+const HOT_SHARE: f64 = 0.02;
 
 /// The best half of the keys `own`, of those that `is_possible` accepts.
 pub(super) fn half_of(

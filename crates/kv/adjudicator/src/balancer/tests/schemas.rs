@@ -176,15 +176,17 @@ fn serial_keys_spread_with_their_index_entries() {
 
 #[test]
 fn unrelated_rows_of_four_tables_spread_too() {
-    let (mut world, mut id) = (World::newest(&FOUR), 0);
-    let (share, ranges) = spread(&mut world, |rng| {
-        id += 1;
-        let rows = (1..).zip([1_000_000, 100, 10]);
-        let rows = rows.map(|(table, count)| entry(table, 1, &[rng.random_range(1..=count)]));
-        commit("a", rows.chain([entry(4, 1, &[id])]).collect())
-    });
-    assert!(share <= 0.4 && ranges <= 3.0, "{share} {ranges}");
-    let branches = Vec::from_iter((1..=10).map(|id| world.owner_of(&entry(3, 1, &[id]))));
-    let counts = FOUR.map(|node| branches.iter().filter(|owner| **owner == node).count());
-    assert!(counts.iter().all(|count| *count <= 3), "{branches:?}");
+    for (scale, most) in [(10, 3), (32, 12)] {
+        let (mut world, mut id) = (World::newest(&FOUR), 0);
+        let (share, ranges) = spread(&mut world, |rng| {
+            id += 1;
+            let rows = (1..).zip([1_000_000, 10 * scale, scale]);
+            let rows = rows.map(|(table, count)| entry(table, 1, &[rng.random_range(1..=count)]));
+            commit("a", rows.chain([entry(4, 1, &[id])]).collect())
+        });
+        assert!(share <= 0.4 && ranges <= 3.0, "{share} {ranges}");
+        let branches = Vec::from_iter((1..=scale).map(|id| world.owner_of(&entry(3, 1, &[id]))));
+        let counts = FOUR.map(|node| branches.iter().filter(|owner| **owner == node).count());
+        assert!(counts.iter().all(|count| *count <= most), "{branches:?}");
+    }
 }

@@ -200,7 +200,10 @@ impl Prepared {
         if !self.plan.checks_at_mirror(key) {
             return Ok(false);
         }
-        self.uses_mirrors = false;
+        // Grouping anew undoes the moves to near mirrors, so these may be needed again.
+        if take(&mut self.uses_mirrors) {
+            self.asked_near.clear();
+        }
         self.group(places.map)?;
         Ok(true)
     }

@@ -31,7 +31,7 @@ pub(crate) struct RangePart {
     deletes_own: bool,
     /// The positions of the reads that overlap the range, among all of its reads.
     reads: Vec<usize>,
-    /// Those of the reads that it checks as a mirror, in place of a range that does not take part.
+    /// Those of the reads that it checks as a mirror, in place of the key's own range.
     mirrored_reads: Vec<usize>,
     /// The parts of the deleted ranges there, and those that it mirrors.
     pub(crate) deleted: Vec<DeletedRange>,
@@ -355,7 +355,8 @@ fn writer_of_table<'a>(map: &'a RangeMap, written: &[Key], read: &KeyRange) -> O
     map.lookup(first).filter(|_| first.0.starts_with(table))
 }
 
-fn mirrors(map: &RangeMap, entry: &RangeMapEntry, read: &KeyRange) -> bool {
+/// Whether the range can check these control keys in place of their own.
+pub(crate) fn mirrors(map: &RangeMap, entry: &RangeMapEntry, read: &KeyRange) -> bool {
     map.mirror(entry).is_some_and(|mirror| mirror.includes(read))
 }
 

@@ -87,13 +87,11 @@ impl<'a> Places<'a> {
     /// The first mirror of these keys in this region, if their own range is in another.
     pub(crate) fn near_mirror(&self, keys: &KeyRange) -> Option<&'a RangeMapEntry> {
         let is_near = |entry: &RangeMapEntry| entry.candidates.first().is_some_and(|node| !self.is_far(node));
-        let includes =
-            |entry: &RangeMapEntry| self.map.mirror(entry).is_some_and(|mirror| mirror.includes(keys));
         let mut mirrors = self
             .map
             .mirrors_of(&keys.start)
             .take_while(|_| self.has_weak_locks());
-        let near = mirrors.find(|entry| is_near(entry) && includes(entry))?;
+        let near = mirrors.find(|entry| is_near(entry) && crate::plan::mirrors(self.map, entry, keys))?;
         self.map
             .by_stream(near.stream)
             .filter(|_| !self.map.lookup(&keys.start).is_some_and(is_near))

@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 
+use meridian_rpc::v1::{NodeStatus, OwnedRangeStatus, ServiceStatus};
 use meridian_types::{
     ClusterVersion, DiskId, GroupChange, Key, KeyRange, Member, MemberChange, MemberState, Members, NodeName,
     RangeMap, Role, StreamId,
@@ -9,6 +10,7 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
 use super::policy::{Survey, plan};
+use super::{LOAD_INTERVAL, Loads};
 
 /// A range map, and owners that carry its moves out at once.
 struct Cluster {
@@ -264,4 +266,28 @@ fn assert_settled(map: &RangeMap, seed: u64) {
         counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1,
         "{seed}: {counts:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_weighs_as_much_as_its_log_grows() {
+    let (map, mut loads) = (Cluster::new("a1 a2 a3", 2).map, Loads::default());
+    for ends in [[500, 9_000], [900, 9_004]] {
+        let range = |(stream, committed_lsn)| OwnedRangeStatus {
+            stream,
+            committed_lsn,
+            load: [("a".to_owned(), 100)].into(),
+            ..OwnedRangeStatus::default()
+        };
+        let services = vec![ServiceStatus {
+            ranges: (1..).zip(ends).map(range).collect(),
+            ..ServiceStatus::default()
+        }];
+        let node = NodeStatus {
+            services,
+            ..NodeStatus::default()
+        };
+        loads.add(&map, &[node]);
+        tokio::time::advance(LOAD_INTERVAL).await;
+    }
+    assert_eq!(Vec::from_iter(loads.per_stream.into_values()), [100, 1]);
 }

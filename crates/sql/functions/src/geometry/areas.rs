@@ -6,7 +6,7 @@ use meridian_sql_types::types::geometry::{Circle, Path, Point, Polygon, Rectangl
 use meridian_sql_types::types::order::compare_float;
 
 use super::lines::{self, Nearest};
-use super::{is_at_most, is_zero};
+use super::{is_at_most, is_less, is_zero};
 
 /// The steps that a test of two segments counts as.
 const PAIR_STEPS: usize = 20;
@@ -162,14 +162,24 @@ impl Outline<'_> {
         if !self.is_closed {
             return self.edges().any(|edge| lines::segment_has(edge, point));
         }
+        // Indexes search by x, so no NaN may put such a point inside.
+        let Rectangle { low, high } = Rectangle::around(self.points);
+        if is_less(point.x, low.x) || is_less(high.x, point.x) {
+            return false;
+        }
+        // PostgreSQL mostly takes such a point for inside.
+        if point.y.is_nan() {
+            return true;
+        }
         let mut winding = 0_i64;
         for Segment(from, to) in self.edges() {
-            let side = (from.x - point.x) * (to.y - point.y) - (from.y - point.y) * (to.x - point.x);
+            let (start, end) = (offset(from, point), offset(to, point));
+            let side = cross_product(start, end);
             if is_zero(side) && box_contains(Rectangle::new(from, to), Rectangle::new(point, point)) {
                 return true;
             }
-            winding += i64::from(from.y <= point.y && point.y < to.y && side > 0.0);
-            winding -= i64::from(to.y <= point.y && point.y < from.y && side < 0.0);
+            winding += i64::from(start.y <= 0.0 && 0.0 < end.y && side > 0.0);
+            winding -= i64::from(end.y <= 0.0 && 0.0 < start.y && side < 0.0);
         }
         winding != 0
     }
@@ -208,6 +218,18 @@ impl Outline<'_> {
     }
 }
 
+/// A corner as seen from a point. Coordinates that count as equal, infinite ones too, give 0.
+fn offset(corner: Point, point: Point) -> Point {
+    let along = |a: f64, b: f64| if a == b || is_zero(a - b) { 0.0 } else { a - b };
+    Point::new(along(corner.x, point.x), along(corner.y, point.y))
+}
+
+/// Positive if `to` lies counterclockwise of `from`. An infinite factor does not outweigh a 0.
+fn cross_product(from: Point, to: Point) -> f64 {
+    let product = |a: f64, b: f64| if a == 0.0 || b == 0.0 { 0.0 } else { a * b };
+    product(from.x, to.y) - product(from.y, to.x)
+}
+
 pub(super) fn polygon_distance(polygon: &Polygon, point: Point) -> f64 {
     let outline = Outline::from(polygon);
     if outline.has(point) {
@@ -218,6 +240,9 @@ pub(super) fn polygon_distance(polygon: &Polygon, point: Point) -> f64 {
 }
 
 pub(super) fn polygons_overlap(a: &Polygon, b: &Polygon) -> SqlResult<bool> {
+    if !boxes_overlap(a.bounds(), b.bounds()) {
+        return Ok(false);
+    }
     let begins_in = |inner: &Polygon, outer| inner.0.first().is_some_and(|it| Outline::has(outer, *it));
     Ok(begins_in(a, b.into()) || begins_in(b, a.into()) || Outline::from(a).crosses(b.into())?)
 }

@@ -84,3 +84,18 @@ async fn the_planner_uses_it_for_rare_items() {
         );
     }
 }
+
+/// PostgreSQL finds only the last point through an index, and also the third without one.
+#[tokio::test]
+async fn it_finds_the_points_with_nan_that_a_scan_finds() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let table = "CREATE TABLE t (id int, at point); CREATE INDEX ON t USING gist (at);
+        INSERT INTO t VALUES (1, 'NaN,NaN'), (2, '0,NaN'), (3, '-99,NaN'), (4, '99,NaN'), (5, '2,2')";
+    rows(&client, table).await;
+    let query = "SELECT id FROM t WHERE at <@ polygon '-1,2,4,4,4,1' ORDER BY id";
+    for setting in ["meridian.optimizer = off", "enable_seqscan = off"] {
+        let text = format!("BEGIN; SET LOCAL {setting}; {query}; COMMIT");
+        assert_eq!(rows(&client, &text).await, ["1", "2", "5"], "{setting}");
+    }
+}

@@ -227,12 +227,16 @@ impl ExecutionContext {
     }
 
     /// Materializes the rows of a statement, to be read later.
-    pub async fn buffered(&self, mut rows: Rows<'_>, env: &Env) -> SqlResult<Rows<'static>> {
+    pub async fn buffered(&self, rows: Rows<'_>, env: &Env) -> SqlResult<Rows<'static>> {
+        Ok(self.spooled(rows, env).await?.rows())
+    }
+
+    pub(crate) async fn spooled(&self, mut rows: Rows<'_>, env: &Env) -> SqlResult<Spool> {
         let mut all = Spool::new(self);
         while let Some(batch) = rows.try_next().await? {
             all.append(batch, self, env).await?;
         }
-        Ok(all.rows())
+        Ok(all)
     }
 }
 

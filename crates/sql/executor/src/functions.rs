@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use meridian_sql_functions::Rows as Results;
 use meridian_sql_ir::expr::{Env, Kind, Row};
-use meridian_sql_ir::function::Implementation;
-use meridian_sql_ir::plan::{FunctionCall, FunctionScan, Plan};
+use meridian_sql_ir::function::{Descriptor, Implementation, Volatility};
+use meridian_sql_ir::plan::{CacheKey, FunctionCall, FunctionScan, Plan};
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::value::Record;
 use meridian_sql_types::{Datum, SqlResult};
@@ -14,12 +14,12 @@ use meridian_sql_types::{Datum, SqlResult};
 use crate::batches::Batch;
 use crate::eval::is_plain;
 use crate::stream::Cursor;
-use crate::{ExecutionContext, Output, Rows, produce};
+use crate::{ExecutionContext, Output, Rows, SharedRows, Spool, pace, produce};
 
 /// The results of one call.
 enum Running {
     BuiltIn(std::iter::Fuse<Results>),
-    Routine(Cursor<'static>),
+    Buffered(Cursor<'static>),
 }
 
 impl ExecutionContext {
@@ -64,11 +64,13 @@ impl ExecutionContext {
         out: &mut Output,
     ) -> SqlResult<()> {
         let (mut running, mut held) = (Vec::new(), self.memory.hold());
-        for call in &scan.calls {
-            let results = match &call.call.kind {
-                Kind::Routine { callee, args } if callee.routine.returns_set => {
+        for (position, call) in scan.calls.iter().enumerate() {
+            let results = match (scan.caches.get(position), &call.call.kind) {
+                (Some(Some(key)), _) => Box::pin(self.rewind(call, key, env, &mut held)).await?,
+                (_, Kind::Routine { callee, args }) if callee.routine.returns_set => {
                     let args = self.eval_all(args, input, env).await?;
-                    Running::Routine(Cursor::new(Box::pin(self.routine_rows(callee, args, env)).await?))
+                    let all = Box::pin(self.routine_results(callee, args, env)).await?;
+                    Running::Buffered(Cursor::new(all.rows()))
                 }
                 _ => Running::BuiltIn(self.results_of(call, input, env, &mut held).await?.fuse()),
             };
@@ -83,7 +85,7 @@ impl ExecutionContext {
                 let end = row.len() + call.columns.len();
                 let values = match results {
                     Running::BuiltIn(results) => results.next().transpose()?,
-                    Running::Routine(results) => results.next().await?,
+                    Running::Buffered(results) => results.next().await?,
                 };
                 if let Some(values) = values {
                     has_ended = false;
@@ -109,6 +111,58 @@ impl ExecutionContext {
         Ok(())
     }
 
+    /// The same results as in the last run of the scan, if the row that the call refers to remains.
+    async fn rewind(
+        &self,
+        call: &FunctionCall,
+        key: &CacheKey,
+        env: &Arc<Env>,
+        held: &mut Held,
+    ) -> SqlResult<Running> {
+        // These results follow from the arguments, so a long series need not run to its end.
+        if let Kind::Call { function, args } = &call.call.kind
+            && function.returns_set()
+            && function.volatility != Volatility::Volatile
+        {
+            let args = match self.results.get::<Row>(key, env) {
+                Some(args) => args,
+                None => {
+                    let (args, mut cached) = (self.eval_all(args, &[], env).await?, self.memory.hold());
+                    cached.add(size::owned_row(&args))?;
+                    self.results.insert(key, env, args, cached)
+                }
+            };
+            let results = self.invoke_built_in(call, function, &args, env, held).await?;
+            return Ok(Running::BuiltIn(results.fuse()));
+        }
+        let all = match self.results.get::<Arc<SharedRows>>(key, env) {
+            Some(all) => all,
+            None => {
+                let all = self.all_results(call, env).await?.share().await?;
+                self.results.insert(key, env, all, self.memory.hold())
+            }
+        };
+        Ok(Running::Buffered(Cursor::new(Arc::unwrap_or_clone(all).rows())))
+    }
+
+    /// Runs a call in FROM to its end.
+    async fn all_results(&self, call: &FunctionCall, env: &Arc<Env>) -> SqlResult<Spool> {
+        if let Kind::Routine { callee, args } = &call.call.kind
+            && callee.routine.returns_set
+        {
+            let args = self.eval_all(args, &[], env).await?;
+            return self.routine_results(callee, args, env).await;
+        }
+        let (mut all, mut held) = (Spool::new(self), self.memory.hold());
+        let results = self.results_of(call, &[], env, &mut held).await?;
+        for row in results {
+            all.push(row?, self, env)?;
+            self.flush_spilled().await?;
+            pace(1).await;
+        }
+        Ok(all)
+    }
+
     async fn results_of(
         &self,
         call: &FunctionCall,
@@ -125,17 +179,28 @@ impl ExecutionContext {
             }
         };
         let args = self.eval_all(args, row, env).await?;
-        for arg in &args {
+        self.invoke_built_in(call, function, &args, env, held).await
+    }
+
+    async fn invoke_built_in(
+        &self,
+        call: &FunctionCall,
+        function: &Descriptor,
+        args: &[Datum],
+        env: &Arc<Env>,
+        held: &mut Held,
+    ) -> SqlResult<Results> {
+        for arg in args {
             held.add(size::owned(arg))?;
             held.add(size::rows_of(function.name, arg))?;
         }
         let results: Results = match function.implementation {
             Implementation::WaitingSet(fetch) if !function.is_strict || !args.iter().any(Datum::is_null) => {
-                let rows = fetch(self, env, &args).await?;
+                let rows = fetch(self, env, args).await?;
                 held.add_rows(&rows)?;
                 Box::new(rows.into_iter().map(Ok))
             }
-            _ => function.invoke_set(&args, env)?,
+            _ => function.invoke_set(args, env)?,
         };
         if call.is_expanded || function.columns.len() <= 1 {
             return Ok(results);

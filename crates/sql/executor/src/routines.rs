@@ -11,7 +11,7 @@ use meridian_sql_ir::expr::{Callee, Env, Fold, Row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::{ExecutionContext, Rows, TriggerCall, pace};
+use crate::{ExecutionContext, Rows, Spool, TriggerCall, pace};
 
 /// The limit on the nesting depth of calls.
 const MAX_DEPTH: usize = 1_000;
@@ -185,16 +185,16 @@ impl ExecutionContext {
     }
 
     /// The results of a set-returning function. It runs to its end, however many are read.
-    pub(crate) async fn routine_rows(
+    pub(crate) async fn routine_results(
         &self,
         callee: &Arc<Callee>,
         args: Vec<Datum>,
         env: &Env,
-    ) -> SqlResult<Rows<'static>> {
+    ) -> SqlResult<Spool> {
         if callee.is_skipped(&args) {
-            return Ok(Box::pin(futures::stream::empty()));
+            return Ok(Spool::new(self));
         }
         let rows = self.session.routines.clone().call(self, env, callee, args)?;
-        self.buffered(rows, env).await
+        self.spooled(rows, env).await
     }
 }

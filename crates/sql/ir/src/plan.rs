@@ -289,6 +289,9 @@ impl TableScan {
 pub struct FunctionScan {
     /// The functions.
     pub calls: Vec<FunctionCall>,
+    /// For each call in FROM, where its results stay for the next run of the scan, or the arguments
+    /// that determine them. A call without a key runs again.
+    pub caches: Vec<Option<CacheKey>>,
     /// Whether a last column numbers the rows.
     pub with_ordinality: bool,
 }

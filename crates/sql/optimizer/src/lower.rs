@@ -147,10 +147,7 @@ impl<'a> Lowering<'a> {
                 }
                 Lowered::new(Plan::Cte(id, columns.len()), columns)
             }
-            Logical::Functions(calls, ordinality) => {
-                let (scan, columns) = function_scan(calls, ordinality);
-                Lowered::new(Plan::Function(scan), columns)
-            }
+            Logical::Functions(calls, ordinality) => self.functions(calls, ordinality)?,
             Logical::ProjectSet(_, calls) => {
                 let (scan, columns) = function_scan(calls, None);
                 Lowered::new(
@@ -198,7 +195,7 @@ impl<'a> Lowering<'a> {
     fn only_input(&mut self, plan: &mut Logical, wanted: &Wanted) -> SqlResult<Lowered> {
         let none = Lowered::new(Plan::Values(Vec::new()), Vec::new());
         let input = match plan {
-            Logical::Values(..) | Logical::Functions(..) => none,
+            Logical::Values(..) => none,
             // It keeps all rows in memory.
             Logical::Window(input, _) => self.plan(input.take())?.narrow(&self.live),
             Logical::Project(input, columns) => {
@@ -219,6 +216,22 @@ impl<'a> Lowering<'a> {
             }
         });
         result.map(|()| input)
+    }
+
+    /// Functions in FROM. As in PostgreSQL, each runs again only for a new row that its own
+    /// arguments refer to.
+    fn functions(&mut self, calls: Vec<FunctionCall>, ordinality: Option<ColumnId>) -> SqlResult<Lowered> {
+        let (mut scan, columns) = function_scan(calls, ordinality);
+        for FunctionCall { call, .. } in &mut scan.calls {
+            let ((), depends_on) = self.tracked(|this| this.expr(call, &[]))?;
+            let outlasts_run = depends_on != self.outer.len().checked_sub(1);
+            // Other calls have no effects and repeat their results, so they need no memory.
+            let is_noticed =
+                call.any(&mut |node| node.is_volatile_node() || matches!(node.kind, Kind::Routine { .. }));
+            scan.caches
+                .push((outlasts_run && is_noticed).then(|| expr::cache_key(depends_on)));
+        }
+        Ok(Lowered::new(Plan::Function(scan), columns))
     }
 
     /// The input of a locking clause. With SKIP LOCKED, more rows are read than its LIMIT returns.
@@ -310,6 +323,7 @@ fn function_scan(calls: Vec<FunctionCall>, ordinality: Option<ColumnId>) -> (Fun
     (
         FunctionScan {
             calls,
+            caches: Vec::new(),
             with_ordinality: ordinality.is_some(),
         },
         columns,

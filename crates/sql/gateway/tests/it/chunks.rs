@@ -209,3 +209,13 @@ async fn an_upsert_does_not_keep_the_rows_that_it_updates() {
         "100000"
     );
 }
+
+#[tokio::test]
+async fn a_function_in_from_is_rewound_and_a_series_is_not_stored() {
+    let script = "
+        CREATE SEQUENCE s
+        CREATE FUNCTION f() RETURNS SETOF bigint RETURN generate_series(nextval('s'), 20)
+        SELECT sum(a) FROM generate_series(1, 3) n, ROWS FROM (f(), abs(n)) r (a, b) => 630
+        SELECT sum((SELECT g + n FROM generate_series(nextval('s'), 1e15) g LIMIT 1)) FROM generate_series(1, 3) n => 12";
+    in_all_sizes(script).await;
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Table;
-use meridian_sql_ir::catalog::partition::{Allowed, Bound, Strategy};
+use meridian_sql_ir::catalog::partition::{Allowed, Bound, KeyPart, Strategy};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::plan::{Conditions, KeyMatch, PartitionTest, TableScan};
 use meridian_sql_types::{Datum, Oid, SqlResult};
@@ -121,7 +121,8 @@ impl Pruner {
         conditions: &Conditions,
         env: &Env,
     ) -> SqlResult<Option<BTreeSet<Oid>>> {
-        let allowed = Vec::from_iter(key.iter().map(|part| allowed(part, conditions, env)));
+        let parts = parent.partition_key.iter().flat_map(|key| &key.parts).zip(key);
+        let allowed = Vec::from_iter(parts.map(|(part, value)| allowed(part, value, conditions, env)));
         let pruned = env.catalog.prune(parent, &allowed, &env.context)?;
         let mut found: Option<BTreeSet<Oid>> =
             pruned.map(|tables| tables.iter().map(|table| table.oid).collect());
@@ -150,12 +151,27 @@ fn is_same(a: &Expr, b: &Expr) -> bool {
     matches!((&a.kind, &b.kind), (Kind::Column(a), Kind::Column(b)) if a == b) || a == b
 }
 
-/// What the tests say about one part of a key.
-fn allowed(part: &Expr, conditions: &Conditions, env: &Env) -> Allowed {
+/// The value with which a test compares a part of a key. `None`: it says nothing about that part.
+fn compared(part: &KeyPart, own: &Expr, (key, test): &(Expr, PartitionTest), env: &Env) -> Option<Datum> {
+    // The filter raises such an error, if a row gets that far.
+    let value = || {
+        test.value()
+            .map_or(Some(Datum::Null), |value| value.eval(&[], env).ok())
+    };
+    let is_limit = matches!(test, PartitionTest::From(..) | PartitionTest::To(..));
+    // A comparison of bytes, or under another collation, says nothing about such an order.
+    if is_limit && part.ordered_by.is_some() {
+        part.collated_text(key).filter(|text| is_same(text, own))?;
+        return part.text_with_sort_key(&value()?);
+    }
+    is_same(key, own).then(value)?
+}
+
+/// What the tests say about one part of a key, whose value is `own`.
+fn allowed(part: &KeyPart, own: &Expr, conditions: &Conditions, env: &Env) -> Allowed {
     let mut allowed = Allowed::default();
-    for (_, test) in conditions.tests.iter().filter(|(key, _)| is_same(key, part)) {
-        // The filter raises such an error, if a row gets that far.
-        let Ok(value) = test.value().map_or(Ok(Datum::Null), |value| value.eval(&[], env)) else {
+    for tested in &conditions.tests {
+        let (Some(value), (_, test)) = (compared(part, own, tested, env), tested) else {
             continue;
         };
         let among = match (test, value) {

@@ -182,3 +182,28 @@ async fn a_scan_shows_the_partitions_that_remain() {
         assert_eq!(listed.contains("enable_partition_pruning"), setting == "off");
     }
 }
+
+#[tokio::test]
+async fn ranges_of_text_are_pruned_under_their_own_collation() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    for ty in ["text", "varchar(5)", "char(5)"] {
+        let create = format!(
+            r#"CREATE TABLE t (s {ty} COLLATE "de-x-icu") PARTITION BY RANGE (s);
+            CREATE TABLE ab PARTITION OF t FOR VALUES FROM ('a') TO ('c');
+            CREATE TABLE cd PARTITION OF t FOR VALUES FROM ('c') TO ('e')"#
+        );
+        rows(&client, &create).await;
+        for (condition, shown) in [
+            ("s < 'B'", "1 of 2 (ab)"),
+            ("s BETWEEN 'C' AND 'Z'", "1 of 2 (cd)"),
+            ("s <= 'c'", "2 of 2"),
+            (r#"s COLLATE "C" < 'B'"#, "2 of 2"),
+            (r#"s COLLATE "sv-x-icu" < 'B'"#, "2 of 2"),
+        ] {
+            let plan = rows(&client, &format!("EXPLAIN SELECT * FROM t WHERE {condition}")).await;
+            assert!(plan.concat().contains(shown), "{ty}, {condition}: {plan:?}");
+        }
+        rows(&client, "DROP TABLE t").await;
+    }
+}

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 pub use self::bound::{Bound, BoundValue, RangeValue};
 pub use self::pruning::Allowed;
 use super::{Catalog, IndexColumn, Table};
+use crate::expr::{Expr, Kind};
 
 /// PARTITION BY.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -92,6 +93,33 @@ impl KeyPart {
         }
         self.key.append(value, &mut bytes);
         Ok(bytes)
+    }
+
+    /// The string in `sort_key(string, collation)`, if that collation orders its ranges. The binder
+    /// puts this call around both sides of a comparison such as `<`.
+    pub fn collated_text<'e>(&self, side: &'e Expr) -> Option<&'e Expr> {
+        let (function, text, collation) = side.as_binary()?;
+        let is_own = collation.as_constant()?.as_text()? == self.ordered_by.as_deref()?;
+        if !is_own || function.name != SORT_KEY.name || text.ty.oid.element().is_some() {
+            return None;
+        }
+        // Such a cast removes at most the padding, as the encoding does.
+        let is_string = |input: &Expr| matches!(input.ty.oid, Oid::VARCHAR | Oid::BPCHAR | Oid::NAME);
+        Some(match &text.kind {
+            Kind::Cast { input, .. } if text.ty.oid == Oid::TEXT && is_string(input) => &**input,
+            _ => text,
+        })
+    }
+
+    /// The text that has this sort key, in which it follows the first zero byte. `None` if the
+    /// encoding would take its end for padding, and so give it another place in the order.
+    pub fn text_with_sort_key(&self, sort_key: &Datum) -> Option<Datum> {
+        let Datum::Bytea(bytes) = sort_key else {
+            return None;
+        };
+        let zero = bytes.iter().position(|byte| *byte == 0)?;
+        let text = std::str::from_utf8(bytes.get(zero + 1..)?).ok()?;
+        (self.key.form.unpadded.is_empty() || !text.ends_with(' ')).then(|| Datum::text(text))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tells the scan of a partitioned table what prunes its partitions, and how to merge their rows.
 
 use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::catalog::partition::KeyPart;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, SortKey, free_columns};
 use meridian_sql_ir::plan::{Conditions, KeyMatch, PartitionScan, PartitionTest};
@@ -20,6 +21,8 @@ struct Collector<'a> {
     /// The columns that are parts of a partition key, at any level.
     keys: Vec<ColumnId>,
     has_expressions: bool,
+    /// The parts that a linguistic collation orders.
+    collated: Vec<KeyPart>,
 }
 
 impl Lowering<'_> {
@@ -52,6 +55,7 @@ impl Lowering<'_> {
             columns: &scan.columns,
             keys: Vec::new(),
             has_expressions: false,
+            collated: Vec::new(),
         };
         let below = self.estimator.env.catalog.partitioned_descendants(root.oid);
         for table in below.into_iter().chain([root]) {
@@ -61,6 +65,9 @@ impl Lowering<'_> {
                     .keys
                     .extend(position.and_then(|at| scan.columns.get(at)));
                 collector.has_expressions |= part.key.expression.is_some();
+                collector
+                    .collated
+                    .extend(part.ordered_by.is_some().then(|| part.clone()));
             }
         }
         collector
@@ -132,6 +139,11 @@ impl Collector<'_> {
     /// latter alone, no scan is made to depend on an enclosing row or a subquery.
     fn is_useful(&self, key: &Expr, test: &PartitionTest, depth: usize) -> bool {
         let is_at_hand = |value: &Expr| !value.can_wait() && free_columns(value).is_empty();
+        if let Some(text) = self.collated.iter().find_map(|part| part.collated_text(key))
+            && let Kind::Var(id) = text.kind
+        {
+            return self.keys.contains(&id);
+        }
         match key.kind {
             Kind::Var(id) => self.keys.contains(&id) || depth == 0 && test.value().is_some_and(is_at_hand),
             _ => {

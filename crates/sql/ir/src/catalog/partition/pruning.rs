@@ -14,7 +14,7 @@ const MAX_COMBINATIONS: usize = 10_000;
 pub struct Allowed {
     /// They are among these, of which one may be NULL.
     pub among: Option<Vec<Datum>>,
-    /// Values that they exceed, and whether they may also equal each. None is NULL.
+    /// Values that they exceed in the part's order, and whether they may equal each. None is NULL.
     pub lower: Vec<(Datum, bool)>,
     /// Likewise, values that they stay below.
     pub upper: Vec<(Datum, bool)>,
@@ -34,10 +34,6 @@ impl Allowed {
     /// The points under a prefix that are within its limits: the first one, and one after the last.
     fn interval(&self, part: &KeyPart, prefix: &[u8], context: &Context) -> SqlResult<(Vec<u8>, Vec<u8>)> {
         let (mut from, mut to) = ([prefix, &[VALUE]].concat(), [prefix, &[MAX]].concat());
-        // The limits come from comparisons of bytes, which say nothing about such an order.
-        if part.ordered_by.is_some() {
-            return Ok((from, to));
-        }
         let edge = |value: &Datum, is_after: bool| -> SqlResult<Vec<u8>> {
             let mut edge = [prefix, &[VALUE], &part.encode(value, context)?].concat();
             edge.extend(is_after.then_some(MAX));

@@ -51,7 +51,7 @@ pub use self::cost::estimate_operator;
 pub use self::estimate::{Assumptions, Distribution};
 use self::estimate::{Estimator, Facts};
 pub use self::parameters::{hoist_parameters, is_instance};
-pub use self::restriction::{like_prefix, regex_prefix};
+pub use self::restriction::{like_prefix, regex_prefix, unwidened};
 pub use self::rewrite::check_constants;
 
 /// What the optimizer knows of a table beyond its descriptor.

@@ -240,7 +240,7 @@ pub(crate) fn uses(expr: &Expr, is_local: IsLocal<'_>) -> bool {
 }
 
 /// An expression without the casts that change neither equality nor order.
-pub(crate) fn unwidened(mut expr: &Expr) -> &Expr {
+pub fn unwidened(mut expr: &Expr) -> &Expr {
     while let Some(input) = widened(expr) {
         expr = input;
     }

@@ -5,9 +5,11 @@
 //! The parent gets a new revision too, which orders such statements but does not concern writers.
 
 mod bounds;
+mod implied_bound;
 mod inherited;
 mod kept_bound;
 mod keys;
+mod possible_keys;
 mod recursion;
 
 use std::sync::Arc;
@@ -107,7 +109,12 @@ impl Ddl<'_> {
                 "updated partition constraint for default partition \"{}\" would be violated by some row",
                 leaf.name
             );
-            self.validate_bound(&leaf, what).await?;
+            let both = self.catalog.table(parent).zip(self.catalog.table(oid));
+            if !both.map_or(Ok(false), |(above, new)| {
+                self.is_known_outside(&leaf, above, &[new])
+            })? {
+                self.validate_bound(&leaf, what).await?;
+            }
             self.revise_leaf(leaf.oid, revision);
         }
         Ok(())
@@ -213,12 +220,15 @@ impl Ddl<'_> {
         self.pass_down(parent.oid, &old).await?;
         self.admit_partition(oid, parent.oid).await?;
         let revision = self.oid().await?.0;
-        for leaf in self.leaves_of(&self.current_table(oid)?) {
+        let table = self.current_table(oid)?;
+        for leaf in self.leaves_of(&table) {
             let what = format!(
                 "partition constraint of relation \"{}\" is violated by some row",
                 leaf.name
             );
-            self.validate_bound(&leaf, what).await?;
+            if !self.is_known_within(&leaf, &table)? {
+                self.validate_bound(&leaf, what).await?;
+            }
             self.revise_leaf(leaf.oid, revision);
         }
         Ok(())

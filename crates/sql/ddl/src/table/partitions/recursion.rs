@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_sql_ir::catalog::{Column, Table};
+use meridian_sql_ir::catalog::{Column, Table, Trigger};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{ColumnAction, ColumnProperty, ConstraintKind, TableAction, Triggers};
@@ -55,11 +55,12 @@ impl Ddl<'_> {
             let mut table = self.current_table(old.oid)?;
             let parent = self.current_table(table.parent().unwrap_or_default())?;
             self.refuse_pending_checks(&table, "ALTER TABLE")?;
+            let triggers = table.triggers.clone();
             self.inherit_parts(&mut table, &parent, &|part| changed.contains(&part))
                 .await?;
             changed.extend(counterparts(&table, &parent, &|part| changed.contains(&part)));
             // A trigger runs with the privileges of whoever writes the partition.
-            if table.triggers != old.triggers && self.before.table(table.oid).is_some() {
+            if has_new_trigger(&table, &triggers) && self.before.table(table.oid).is_some() {
                 self.require(table.oid, Privilege::Trigger)?;
             }
             if self.catalog.table(table.oid) != Some(&table) {
@@ -104,7 +105,7 @@ impl Ddl<'_> {
         }
         let mut changes = Vec::new();
         for old in Vec::from_iter(self.catalog.descendants(&table).into_iter().cloned()) {
-            if actions.iter().any(reaches_partitions) {
+            if actions.iter().any(needs_owned_partitions) {
                 self.require_owner(old.oid)?;
             }
             changes.push(self.follow(old, (&root, &table), actions).await?);
@@ -202,10 +203,13 @@ impl Ddl<'_> {
             TableAction::Trigger { firing, triggers } => {
                 let is_named =
                     |name: &str| !matches!(triggers, Triggers::Named(named) if named.value != name);
+                // Others stem from a table between the two, which may have another owner.
+                let is_of_root =
+                    |name: &str| root.triggers.iter().any(|it| it.is_for_rows && it.name == name);
                 let copies = table
                     .triggers
                     .iter_mut()
-                    .filter(|it| it.inherited_from.is_some() && is_named(&it.name));
+                    .filter(|it| it.inherited_from.is_some() && is_named(&it.name) && is_of_root(&it.name));
                 copies.for_each(|trigger| trigger.enabled = *firing);
                 if matches!(triggers, Triggers::All) {
                     self.switch_keys(table, *firing)?;
@@ -289,6 +293,15 @@ impl Ddl<'_> {
     }
 }
 
+/// Whether a table has a trigger that differs from the known ones in more than its name.
+fn has_new_trigger(table: &Table, known: &[Trigger]) -> bool {
+    let is_renamed = |old: &Trigger, new: &Trigger| {
+        let name = new.name.clone();
+        *new == Trigger { name, ..old.clone() }
+    };
+    (table.triggers.iter()).any(|new| !known.iter().any(|old| is_renamed(old, new)))
+}
+
 /// The OIDs of the parts of a partition that stand for such parts of its parent.
 fn counterparts(table: &Table, parent: &Table, is_wanted: &dyn Fn(Oid) -> bool) -> Vec<Oid> {
     let named = |name: &str| {
@@ -354,8 +367,8 @@ fn over(value: &Expr, root: &Table, table: &Table) -> SqlResult<Expr> {
     }
 }
 
-/// Whether an action changes the partitions of its table too.
-fn reaches_partitions(action: &TableAction) -> bool {
+/// Whether an action changes the partitions of its table too, beyond their copies of its triggers.
+fn needs_owned_partitions(action: &TableAction) -> bool {
     use TableAction as A;
     !matches!(
         action,
@@ -365,6 +378,7 @@ fn reaches_partitions(action: &TableAction) -> bool {
             | A::ReplicaIdentity(_)
             | A::SetTablespace(_)
             | A::SetLogged(_)
+            | A::Trigger { .. }
     )
 }
 

@@ -15,6 +15,7 @@
 //! | `removers` | the wait for those who remove the cause of a violation |
 //! | `tentative` | the locks that optimistic statements take on hot rows |
 //! | `exports` | exported snapshots, whose proof is a lock |
+//! | `outlasting` | the locks that only show a wait for other transactions |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
 mod candidates;
@@ -23,6 +24,7 @@ mod enforced;
 pub(crate) mod exports;
 mod group;
 mod held;
+mod outlasting;
 mod removers;
 mod rows;
 mod speculative;
@@ -49,6 +51,7 @@ pub use self::demand::Demand;
 pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
 pub use self::group::NeededLocks;
 pub use self::held::{HeldLocks, Tenure, Waiting, lock_timeout};
+pub use self::outlasting::Outlasting;
 pub(crate) use self::removers::Obstacle;
 pub use self::turns::Place;
 pub(crate) use self::turns::{LAST_TURN, Places, Step, Turns};

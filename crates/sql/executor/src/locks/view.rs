@@ -11,6 +11,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use meridian_types::{Key, LockEntry, LockMode};
 
 use super::locked_sequence;
+use super::outlasting::awaited_by;
 use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
@@ -23,8 +24,13 @@ async fn blocking_pids(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Datu
     let pid = args.first().and_then(Datum::as_int);
     let mut entries = run.session.store.locks().await?;
     entries.retain(|entry| Some(backend_pid(entry.locker.session).into()) == pid);
-    let waits = entries.into_iter().filter_map(|entry| entry.waiting);
-    let pids: BTreeSet<i32> = waits.flat_map(|wait| wait.blocked_by).map(backend_pid).collect();
+    let waits = entries.iter().filter_map(|entry| entry.waiting.as_ref());
+    let holders = waits.flat_map(|wait| wait.blocked_by.iter().copied());
+    let outlasted = entries
+        .iter()
+        .filter_map(awaited_by)
+        .map(|((session, _), _)| session);
+    let pids: BTreeSet<i32> = holders.chain(outlasted).map(backend_pid).collect();
     let array = Array::new(Oid::INT4, pids.into_iter().map(Datum::Int4).collect());
     Ok(Datum::Array(array.into()))
 }
@@ -82,7 +88,7 @@ impl ExecutionContext {
                 self.now(),
             )
         });
-        Ok(rows.collect())
+        Ok(rows.chain(transaction_rows(&entries)).collect())
     }
 
     /// The tables of another database. They are read at a snapshot of their own, so that its DDL
@@ -98,6 +104,42 @@ impl ExecutionContext {
         });
         Ok(tables.collect())
     }
+}
+
+/// As in PostgreSQL, a transaction holds a lock on its virtual id, and those who outlast it wait
+/// for that. It shows only then.
+fn transaction_rows(entries: &[LockEntry]) -> Vec<Row> {
+    let name = |session: u64, number: u64| Datum::text(format!("{}/{number}", backend_pid(session)));
+    let (mut rows, mut seen) = (Vec::new(), BTreeSet::new());
+    for entry in entries {
+        let Some((awaited, began)) = awaited_by(entry) else {
+            continue;
+        };
+        let holder = seen
+            .insert(awaited)
+            .then_some((awaited, LockMode::Exclusive, None));
+        let waiter = (
+            (entry.locker.session, entry.locker.scope),
+            LockMode::Share,
+            Some(began),
+        );
+        for ((session, number), mode, began) in holder.into_iter().chain([waiter]) {
+            let mut row = vec![Datum::text("virtualxid")];
+            row.extend(std::iter::repeat_n(Datum::Null, 4));
+            row.push(name(awaited.0, awaited.1));
+            row.extend(std::iter::repeat_n(Datum::Null, 4));
+            row.extend([
+                name(session, number),
+                Datum::Int4(backend_pid(session)),
+                Datum::text(mode_name(mode)),
+                Datum::Bool(began.is_none()),
+                Datum::Bool(false),
+                began.map_or(Datum::Null, Datum::TimestampTz),
+            ]);
+            rows.push(row);
+        }
+    }
+    rows
 }
 
 /// For each key and session that waits for it, the first holder that blocks it.
@@ -181,7 +223,7 @@ fn row(shown: &Shown<'_>, database: Option<Oid>, relation: Option<Oid>, now: i64
         Datum::text(shown.kind),
         oid(database),
         oid(relation),
-        // There are no pages, tuple numbers or virtual transaction ids.
+        // It has no page, tuple number or virtual transaction id.
         Datum::Null,
         Datum::Null,
         Datum::Null,

@@ -52,6 +52,7 @@
 //! PREFIX 'l' 7 generation random          the outbox: the row events of one transaction, for the feed
 //! PREFIX 'l' 8 number                     never committed: row events in a write buffer
 //! PREFIX 'l' 9 storage                    staged row events that replication slots may need
+//! PREFIX 'l' 10 session number time       never written: locked while awaiting that transaction
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of table locks, for conflicting ones
@@ -401,6 +402,11 @@ pub fn advisory_lock(key: &[u8]) -> Option<AdvisoryLock> {
         has_two_parts: *kind == 1,
         number,
     })
+}
+
+/// The prefix of the keys that sessions lock to show for which transactions they wait.
+pub fn awaited_transactions() -> Vec<u8> {
+    [PREFIX, b"l\x0a"].concat()
 }
 
 /// The prefix of the keys under which processes count their sessions.

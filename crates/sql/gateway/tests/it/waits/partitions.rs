@@ -269,6 +269,45 @@ async fn copy_conflicts_with_a_partition_that_is_newer_than_its_snapshot() {
     assert_eq!(code(&sink.finish().await.unwrap_err()), "error 40001");
 }
 
+#[tokio::test]
+async fn a_new_partition_relies_on_no_constraint_that_is_dropped_meanwhile() {
+    let attach = "ALTER TABLE p ATTACH PARTITION x FOR VALUES IN (5)";
+    for (setup, addition, misplaced) in [
+        (
+            "(k int PRIMARY KEY CONSTRAINT own CHECK (k = 5), v int)",
+            attach,
+            6,
+        ),
+        ("PARTITION OF p (CONSTRAINT own CHECK (k <> 5)) DEFAULT", ADD_5, 5),
+    ] {
+        let start = format!("{SETUP}; CREATE TABLE x {setup}");
+        let loosen = format!("ALTER TABLE x DROP CONSTRAINT own; INSERT INTO x VALUES ({misplaced}, 0)");
+        for [first, second] in [[addition, loosen.as_str()], [loosen.as_str(), addition]] {
+            let script =
+                format!("{start}\na: BEGIN; {NO_REPLAY}; {first}\nb: {second}\na: COMMIT => error 40001");
+            by_default(&script).await;
+        }
+        let script = format!("{start}\na: BEGIN; {loosen}\nb: {addition} => waits\na: COMMIT");
+        read_committed(&format!("{script}\nb resumes => error 23514")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_writer_that_is_older_than_the_constraint_stores_no_row_outside_the_bound() {
+    let script = format!(
+        "{SETUP}; CREATE TABLE x (k int PRIMARY KEY, v int)
+        a: BEGIN; {NO_REPLAY}; INSERT INTO x VALUES (6, 0)
+        b: ALTER TABLE x ADD CHECK (k = 5)
+        b: ALTER TABLE p ATTACH PARTITION x FOR VALUES IN (5)
+        a: COMMIT => error 40001
+        c: CREATE TABLE y (k int PRIMARY KEY, v int)
+        a: BEGIN; {NO_REPLAY}; ALTER TABLE y ADD CHECK (k = 7); ALTER TABLE p ATTACH PARTITION y FOR VALUES IN (7)
+        b: INSERT INTO y VALUES (8, 0)
+        a: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+}
+
 const DETACH_3: &str = "ALTER TABLE p DETACH PARTITION p3 CONCURRENTLY";
 
 #[tokio::test]
@@ -297,6 +336,45 @@ async fn a_concurrent_detachment_outlasts_the_snapshots_that_have_used_the_paren
     };
     assert_eq!(tokio::join!(answer(b, DETACH_3), others).0, "");
     sessions.run("b: SELECT k FROM p3 ORDER BY k => 3 4").await;
+}
+
+#[tokio::test]
+async fn a_concurrent_detachment_shows_whom_it_outlasts() {
+    let shown = "SELECT w.mode, h.mode, h.pid = $c FROM pg_locks w JOIN pg_locks h USING (locktype, virtualxid) \
+        WHERE locktype = 'virtualxid' AND w.pid = $b AND NOT w.granted AND h.granted";
+    let script = format!(
+        "{SETUP}
+        a: BEGIN; SELECT count(*) FROM p => 2
+        c: BEGIN; SELECT count(*) FROM p3 => 1
+        b: {DETACH_3} => waits
+        b waits for a c
+        a: COMMIT
+        b waits for c
+        a: {shown} => ShareLock|ExclusiveLock|t
+        a: SELECT pg_cancel_backend($b) => t
+        b resumes => error 57014"
+    );
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(&script).await;
+    let count = "SELECT count(*) FROM pg_locks WHERE locktype = 'virtualxid'";
+    eventually(sessions.client("a"), count, "0").await;
+    let script = format!("b: {DETACH_3} => waits\nc: COMMIT\nb resumes\nb: {count} => 0");
+    sessions.run(&script).await;
+}
+
+#[tokio::test]
+async fn a_concurrent_detachment_with_an_advisory_lock_outlasts_a_user_that_takes_free_locks() {
+    let script = format!(
+        "{SETUP}
+        b: SELECT pg_advisory_lock(0)
+        a: BEGIN; {NO_REPLAY}; SELECT count(*) FROM p => 2
+        b: {DETACH_3} => waits
+        a: SELECT count(pg_advisory_xact_lock(i)) FROM generate_series(1, 50) i => 50
+        b waits for a
+        a: INSERT INTO p VALUES (4, 0); COMMIT
+        b resumes"
+    );
+    by_default(&script).await;
 }
 
 #[tokio::test]

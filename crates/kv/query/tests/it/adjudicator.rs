@@ -60,6 +60,10 @@ impl FakeAdjudicator {
         let answer = match script {
             Some(Script::LoseRequest) => broken(),
             Some(Script::Refuse(reason)) => Ok(self.world.core().refuse(reason)),
+            Some(Script::Locked(key)) => Ok(decision::Result::Refused(Refused {
+                key: key.0,
+                ..self.world.core().refused(Reason::Locked)
+            })),
             Some(Script::Turn) => Ok(decision::Result::Refused(Refused {
                 has_turn: request.waits_for_turn,
                 ..self.world.core().refused(Reason::Conflict)

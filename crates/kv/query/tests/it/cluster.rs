@@ -90,6 +90,10 @@ impl Cluster {
 
     /// Ranges r1, r2, ... divided at these keys. `ADJUDICATORS[n - 1]` owns the n-th.
     pub async fn with_ranges(splits: &[&str]) -> Self {
+        Self::with_config_and_ranges(test_config(), splits).await
+    }
+
+    pub async fn with_config_and_ranges(config: Config, splits: &[&str]) -> Self {
         let candidates = |first: usize| {
             let others = ADJUDICATORS
                 .iter()
@@ -102,7 +106,7 @@ impl Cluster {
             Duration::from_micros(100),
             Duration::from_millis(250),
         ));
-        Self::build(test_config(), clock, map, whole_storage()).await
+        Self::build(config, clock, map, whole_storage()).await
     }
 
     async fn build(config: Config, clock: SharedClock, map: RangeMap, mut storage: Vec<StorageNode>) -> Self {

@@ -13,8 +13,8 @@ use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    CommitRequest, ExecuteRequest, KeySpan, ListLocksRequest, Lock, LockEntry, LockRequest, LockResponse,
-    Locker, Mutation,
+    BeginRequest, CommitRequest, ExecuteRequest, GetRequest, KeySpan, ListLocksRequest, Lock, LockEntry,
+    LockRequest, LockResponse, Locker, Mutation, PutRequest,
 };
 use meridian_types::{ClusterVersion, Key, KeyRange, LOCK_LEASE, StreamId, Timestamp};
 
@@ -468,6 +468,76 @@ async fn a_commit_that_meets_a_lock_makes_new_attempts_or_fails_at_once() {
     ));
     let (decides, prepares) = cluster.world.core().requests.clone();
     assert_eq!((decides[0].locker, prepares[0].locker), (locker(7), locker(7)));
+}
+
+/// Only the near mirror knows the commit's own weak lock, which lets it pass a waiter (R36).
+#[tokio::test]
+async fn the_near_mirror_is_asked_again_after_the_checks_went_to_their_owner() {
+    let config = Config {
+        far_adjudicators: vec!["adj".into(), "adj-2".into()],
+        ..test_config()
+    };
+    let cluster = Cluster::with_config_and_ranges(config, &["g", "p"]).await;
+    let cluster = cluster.with_version(ClusterVersion::KEY_SETS);
+    // Stream 1 has the control keys, 2 the written row, and 3 is the near mirror.
+    cluster.map.send_modify(|map| {
+        let map = Arc::make_mut(map);
+        let candidates = |index: usize| map.entries[index].candidates.clone();
+        map.entries = meridian_types::RangeMap::divided([row("g"), row("p")], candidates).entries;
+        map.reshaping.mirroring.extend([StreamId(2), StreamId(3)]);
+    });
+    let (version, fence) = (Key::from(TABLE), Key::from([TABLE, b"\0\0"].concat()));
+    // The lock on the fence sends both checks to stream 1.
+    let locked = [&version, &fence, &version];
+    cluster
+        .world
+        .script(locked.map(|key| Script::Locked(key.clone())));
+
+    let check = |key: &Key| {
+        Op::Get(GetRequest {
+            key: key.0.clone(),
+            for_update: true,
+            ..GetRequest::default()
+        })
+    };
+    let ops = [
+        Op::Begin(BeginRequest {
+            changes_tables: true,
+            ..BeginRequest::default()
+        }),
+        check(&version),
+        check(&fence),
+        Op::Put(PutRequest {
+            key: row("h").0,
+            ..PutRequest::default()
+        }),
+        Op::Commit(CommitRequest {
+            locker: locker(7),
+            fails_if_locked: true,
+            ..CommitRequest::default()
+        }),
+    ];
+    let mut session = Session::open(cluster.client()).await;
+    session.send(ops.map(|op| (1, op)).into()).await;
+    loop {
+        match session.reply().await.1 {
+            Reply::Committed(_) => break,
+            Reply::Error(error) => panic!("{error:?}"),
+            _ => {}
+        }
+    }
+
+    let core = cluster.world.core();
+    let voters = core
+        .requests
+        .0
+        .iter()
+        .map(|sent| Vec::from_iter(sent.participants.iter().map(|voter| voter.stream)));
+    assert_eq!(Vec::from_iter(voters), [vec![], vec![3], vec![1], vec![1, 3]]);
+    let (last, _) = core.attempts[3];
+    let checked = |stream| core.votes[&(last, StreamId(stream))].clone().unwrap().reads;
+    assert_eq!(checked(1), [KeyRange::point(fence)]);
+    assert_eq!(checked(3), [KeyRange::point(version)]);
 }
 
 #[tokio::test]

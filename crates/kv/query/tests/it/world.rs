@@ -43,6 +43,8 @@ pub enum Script {
     LoseRequest,
     /// Refuses it.
     Refuse(Reason),
+    /// Refuses it because another session has locked this key.
+    Locked(Key),
     /// Refuses it as a conflict, with a turn if it waits for one.
     Turn,
     /// Refuses it, and then decides another copy of it.

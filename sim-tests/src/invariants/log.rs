@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_types::{
-    Key, KeyRange, KeySet, Lsn, Position, RangeId, RangeMap, StreamId, StreamOrigin, Timestamp,
+    Key, KeyRange, KeySet, KnownKeys, Lsn, Position, RangeId, RangeMap, StreamId, StreamOrigin, Timestamp,
 };
 
 use super::Violation;
@@ -135,6 +135,13 @@ impl<'a> Log<'a> {
     pub fn origin(&self, stream: StreamId) -> Option<&'a StreamOrigin> {
         let mut maps = self.maps.values();
         maps.find_map(|map| map.reshaping.origins.get(&stream))
+    }
+
+    /// The keys that a stream holds or mirrors. R42: a span that it checks or watches keeps the
+    /// gaps between them, for which other streams answer.
+    pub fn known_keys(&self, stream: StreamId) -> Option<KnownKeys<'a>> {
+        let map: &'a RangeMap = self.maps.values().find(|map| map.by_stream(stream).is_some())?;
+        map.known_keys(stream)
     }
 
     /// The decisions whose records are committed, in the order of the log, with their events.

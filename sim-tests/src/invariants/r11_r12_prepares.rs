@@ -1,6 +1,6 @@
 //! R11. While a vote on attempt A of a stream is open, no other transaction with start < A's
-//! promise is decided or voted for in that stream if it writes a key that A writes or checked. R12.
-//! While the vote is open and A writes, the range is closed only below A's `lower`.
+//! promise is decided or voted for in that stream if it writes a key that A writes or checked
+//! there. R12. While the vote is open and A writes, the range is closed only below A's `lower`.
 //!
 //! A vote is open until its voter applies the outcome, or the owner that took the vote over in a
 //! handover does. R18 covers all other owners.
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use meridian_types::{Epoch, Key, KeyRange, StreamId, Timestamp, TxnId};
 
 use super::{Log, Violation};
-use crate::events::{Event, Seconds, Short, Voted};
+use crate::events::{Decided, Event, Seconds, Short, Voted};
 
 const HELD: &str = "R11 promises hold";
 const CLOSED: &str = "R12 closed timestamps wait for votes";
@@ -25,8 +25,10 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
     for (index, logged) in log.all() {
         match &logged.event {
             Event::Decided(decided) => {
-                if let Some(open) = owners.get(&(decided.stream, decided.at.epoch)) {
-                    let written = (decided.txn, decided.start, (&*decided.written, &*decided.deleted));
+                let open = owners.get(&(decided.stream, decided.at.epoch));
+                if let Some(open) = open.filter(|open| !open.is_empty()) {
+                    let (written, deleted) = writes_at_home(log, decided);
+                    let written = (decided.txn, decided.start, (&*written, &*deleted));
                     violations.extend(overrun(log, open, index, written));
                 }
             }
@@ -90,6 +92,15 @@ fn is_writing(vote: &Voted) -> bool {
     !vote.written.is_empty() || !vote.deleted.is_empty()
 }
 
+/// A decision names the writes of all ranges. Those of the others are judged by their votes.
+fn writes_at_home(log: &Log<'_>, decided: &Decided) -> (Vec<Key>, Vec<KeyRange>) {
+    let Some(known) = log.known_keys(decided.stream) else {
+        return (decided.written.clone(), decided.deleted.clone());
+    };
+    let written = decided.written.iter().filter(|key| known.contains(key.as_ref()));
+    (written.cloned().collect(), known.parts_of(&decided.deleted))
+}
+
 /// Finds a write to a key that an open vote protects.
 fn overrun(
     log: &Log<'_>,
@@ -122,10 +133,12 @@ fn overrun(
 
 #[cfg(test)]
 mod tests {
+    use meridian_types::RangeMap;
+
     use super::*;
     use crate::events::Outcome;
     use crate::invariants::testing::{
-        closed, decided, deleting, handed_opening, judge, opening, prepare_ended, voted,
+        closed, decided, deleting, handed_opening, judge, judge_in, logged, opening, prepare_ended, voted,
     };
 
     /// A vote from 10 to 30 for a transaction that writes x and checks y.
@@ -169,6 +182,25 @@ mod tests {
         assert_eq!(after_vote(vec![vote.clone(), decided(1, 2, 3, 5, 11, "c")]), 0);
         let ended = prepare_ended(1, 1, Outcome::Aborted);
         assert_eq!(after_vote(vec![ended, vote, closed(1, 12, 1)]), 1, "R12");
+    }
+
+    #[test]
+    fn a_checked_span_does_not_hold_the_gaps_of_its_range() {
+        let span = |start: &str, end: &str| KeyRange::new(Key::from(start), Key::from(end));
+        let mut map = RangeMap::single(vec![]);
+        map.entries[0].set = [span("a", "c"), span("e", "g")].into_iter().collect();
+        let violations = |write| {
+            let vote = Event::Voted(Voted {
+                checked: vec![span("a", "g")],
+                ..voted(1, 1, (10, 30), "", "")
+            });
+            let events = [opening(1, 1, (0, 0), 0), vote, write];
+            judge_in(check, &map, &logged(events.map(|event| ("a-1", event)))).len()
+        };
+        let write = |key| decided(1, 2, 2, 5, 11, key);
+        assert_eq!([write("d"), write("f")].map(violations), [0, 1]);
+        let delete = |end| deleting("c", end, write(""));
+        assert_eq!([delete("e"), delete("f")].map(violations), [0, 1]);
     }
 
     #[test]

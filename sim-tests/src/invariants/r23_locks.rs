@@ -142,9 +142,7 @@ pub fn grants(log: &Log<'_>) -> Vec<Violation> {
                     },
             } => {
                 let granted = waiting_since.remove(&(*stream, *session)).unwrap_or(index);
-                // R42: a watched span keeps the gaps of a range. Their owners answer for them.
-                let map = log.maps.values().find(|map| map.by_stream(*stream).is_some());
-                let known = map.and_then(|map| map.known_keys(*stream));
+                let known = log.known_keys(*stream);
                 let of_keys = keys
                     .iter()
                     .flat_map(|keys| versions.range::<[u8], _>(keys.bounds()))

@@ -71,26 +71,30 @@ fn changed_reads(log: &Log<'_>) -> Vec<Violation> {
 
 fn uncommitted_bases(log: &Log<'_>) -> Vec<Violation> {
     let mut last_records: BTreeMap<(StreamId, Epoch, &Key), (Position, usize)> = BTreeMap::new();
-    // For each owner that has voted: when its basis was committed, and the event of that record.
-    let mut bases: BTreeMap<_, BTreeMap<Epoch, (usize, usize)>> = BTreeMap::new();
+    // The votes on each key, with the voter's last record of it.
+    let mut votes: BTreeMap<_, Vec<(&Voted, _)>> = BTreeMap::new();
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         match &logged.event {
             Event::Voted(voted) => {
                 for key in &voted.written {
-                    let last = last_records.get(&(voted.stream, voted.epoch, key));
-                    let basis = last.map(|(at, record)| (committed_by(log, voted.stream, *at), *record));
-                    let votes = bases.entry((voted_on(voted), key)).or_default();
-                    // A repeated vote of one owner has the values of the first.
-                    votes.entry(voted.epoch).or_insert(basis.unwrap_or_default());
+                    let basis = last_records.get(&(voted.stream, voted.epoch, key)).copied();
+                    votes
+                        .entry((voted_on(voted), key))
+                        .or_default()
+                        .push((voted, basis));
                 }
             }
             Event::Decided(decided) => {
                 for key in &decided.repeated {
-                    // No event says whose vote the home has counted.
-                    let votes = bases.get(&(attempt_of(decided), key));
-                    if let Some((committed, record)) = votes.and_then(|votes| votes.values().min())
-                        && *committed > index
+                    // The commit timestamp shows which vote the home has counted: a new vote lies
+                    // above the promises of earlier owners (R18). One that is repeated, also after
+                    // a handover, has the bounds of the first, and no other values.
+                    let mut of_key = votes.get(&(attempt_of(decided), key)).into_iter().flatten();
+                    let counted =
+                        of_key.find(|(vote, _)| (vote.lower..=vote.promise).contains(&decided.commit));
+                    if let Some((vote, Some((at, record)))) = counted
+                        && committed_by(log, vote.stream, *at) > index
                     {
                         let what = format!("{} builds on a write of {key} in flight", Short(decided.txn));
                         violations.push(Violation::shown(NAME, what, log.events, [*record, index]));
@@ -170,27 +174,42 @@ mod tests {
         assert_eq!([history("x", &events[..1]), history("x", &events)], [0, 1]);
     }
 
+    /// The violations if stream 1 votes from 8 to 30 on top of its record e1/2, then these events
+    /// happen, and then the home commits.
+    fn after_vote(then: &[Event], commit: u64) -> usize {
+        let repeating = changed(decided(1, 2, 2, 5, commit, "n"), |decided| {
+            (decided.stream, decided.repeated) = (StreamId(2), vec!["n".into()]);
+        });
+        let events = [
+            opening(1, 1, (0, 0), 0),
+            decided(1, 2, 1, 5, 10, "n"),
+            vote(2, "n", "x"),
+        ];
+        let events = [&events, then, &[repeating]].concat();
+        judge(check, events.into_iter().map(|event| ("a-1", event))).len()
+    }
+
     #[test]
     fn a_participant_builds_only_on_committed_records() {
-        let history = |then: &[Event]| {
-            let repeating = changed(decided(1, 2, 2, 5, 20, "n"), |decided| {
-                (decided.stream, decided.repeated) = (StreamId(2), vec!["n".into()]);
-            });
-            let events = [
-                opening(1, 1, (0, 0), 0),
-                decided(1, 2, 1, 5, 10, "n"),
-                vote(2, "n", "x"),
-            ];
-            let events = [&events, then, &[repeating]].concat();
-            judge(check, events.into_iter().map(|event| ("a-1", event))).len()
+        assert_eq!(after_vote(&[counted(1, 1, 2)], 20), 0);
+        assert_eq!(after_vote(&[counted(1, 1, 1)], 20), 1);
+    }
+
+    #[test]
+    fn only_the_counted_vote_of_two_owners_is_judged() {
+        // A takeover drops the record, and the new owner votes too.
+        let again = |bounds| {
+            let vote = Event::Voted(voted(2, 2, bounds, "n", ""));
+            [opening(2, 2, (1, 1), 30), counted(2, 2, 2), vote]
         };
-        assert_eq!(
-            [history(&[counted(1, 1, 2)]), history(&[counted(1, 1, 1)])],
-            [0, 1]
-        );
-        // A takeover drops the record, and only then does the new owner vote.
-        let again = Event::Voted(voted(2, 2, (8, 30), "n", ""));
-        let events = [opening(2, 2, (1, 1), 0), counted(2, 2, 2), again];
-        assert_eq!([history(&events[..2]), history(&events)], [1, 0]);
+        assert_eq!(after_vote(&again((31, 50)), 40), 0);
+        assert_eq!(after_vote(&again((31, 50)), 20), 1, "the old vote");
+        assert_eq!(after_vote(&again((8, 30)), 20), 1, "its repetition");
+
+        let mut events = vec![counted(1, 1, 2), opening(2, 3, (1, 2), 30), counted(2, 2, 3)];
+        events.push(decided(2, 4, 3, 30, 31, "n"));
+        events.push(Event::Voted(voted(2, 2, (32, 50), "n", "")));
+        assert_eq!(after_vote(&events, 20), 0);
+        assert_eq!(after_vote(&events, 40), 1, "the new vote");
     }
 }

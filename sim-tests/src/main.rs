@@ -9,6 +9,7 @@
 //! sim-tests --scenario large        60 nodes: what commits, idling and takeovers cost
 //! sim-tests --scenario outage       one node or link fails: the other clients must go on
 //! sim-tests --scenario round-trips  how often SQL transactions wait for another region
+//! sim-tests --scenario constraints  SQL's constraints hold while tables divide and move
 //! ```
 #![deny(unsafe_code)]
 
@@ -42,8 +43,9 @@ struct Args {
     /// Run one seed, in this process.
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "mutations", "regressions"])]
     seed: Option<u64>,
-    /// Run a scenario in place of the usual plans. Only `outage` takes --seeds and --minutes.
-    #[arg(long, conflicts_with_all = ["mutation", "mutations", "regressions"])]
+    /// Run a scenario in place of the usual plans. Only `outage` and `constraints` take --seeds and
+    /// --minutes.
+    #[arg(long, conflicts_with_all = ["mutations", "regressions"])]
     scenario: Option<Scenario>,
     /// With --scenario outage: give every seed this fault.
     #[arg(long, requires = "scenario", value_parser = FAILURES.map(|(name, _)| name))]
@@ -98,12 +100,15 @@ struct Args {
 
 impl Args {
     fn plan(&self, seed: u64) -> Plan {
-        match (self.scenario, self.mutation) {
+        let mut plan = match (self.scenario, self.mutation) {
             (Some(Scenario::Outage), _) => Plan::of_outage(seed, seed, self.fault.as_deref()),
             (Some(scenario), _) => scenario.plan(seed),
             (None, None) => Plan::outage_in_series(seed).unwrap_or_else(|| Plan::new(seed, None)),
             (None, mutation) => Plan::new(seed, mutation),
-        }
+        };
+        // A scenario takes the place of the mutation's bias.
+        plan.mutation = self.mutation;
+        plan
     }
 
     /// The options that choose the plan of a seed.
@@ -137,7 +142,7 @@ fn main() -> ExitCode {
             .for_each(|seed| println!("{:?}", args.plan(seed)));
         return ExitCode::SUCCESS;
     }
-    let runs_once = args.scenario.is_some_and(|scenario| scenario != Scenario::Outage);
+    let runs_once = args.scenario.is_some_and(|scenario| !scenario.has_series());
     let passed = match args.seed.or(runs_once.then_some(0)) {
         Some(seed) => one(&args, seed),
         None if args.mutations => all_mutations(&args),
@@ -227,7 +232,12 @@ fn many(args: &Args) -> Result<bool, String> {
     } else {
         total.seeds
     };
-    let missing = coverage::missing_paths(seeds, |path| total.workloads.contains_key(path));
+    let is_taken = |path: &str| total.workloads.contains_key(path);
+    let mut missing = coverage::missing_paths(seeds, is_taken);
+    // The faults of a single seed may prevent it.
+    if args.scenario == Some(Scenario::Constraints) && total.seeds >= 4 {
+        missing.extend(Some("table-divided").filter(|path| !is_taken(path)));
+    }
     if !missing.is_empty() {
         println!("FAILED: no seed took these paths: {}", missing.join(", "));
     }

@@ -20,6 +20,8 @@ pub struct RangeChanges {
     /// The limit on the streams of the run, including retired ones, because every node follows each
     /// stream to its end.
     pub most_streams: usize,
+    /// The operator divides ranges (R42) in every seed, and not only in half of them.
+    pub always_divides: bool,
     /// The host of the operator.
     pub host: ClientHost,
 }
@@ -36,6 +38,7 @@ impl RangeChanges {
             weights: *pick(rng, &[[1, 1, 1], [2, 2, 1], [1, 2, 2], [1, 0, 0], [0, 1, 1]]),
             keys: Ranges::borders_of(clients, keys),
             most_streams: 24,
+            always_divides: false,
             host: ClientHost::at_routers(*pick(rng, &Region::ACTIVE)),
         };
         if rng.random_bool(0.06) {
@@ -58,6 +61,7 @@ impl RangeChanges {
             weights: [1, 3, 3],
             keys: Ranges::borders_of(clients, keys),
             most_streams: 60,
+            always_divides: false,
             host: ClientHost::at_routers(Region::A),
         }
     }

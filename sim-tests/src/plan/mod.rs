@@ -99,7 +99,7 @@ pub struct Plan {
     pub seed: u64,
     /// The rule that is broken on purpose.
     pub mutation: Option<Mutation>,
-    /// Set if the plan is not drawn from the seed.
+    /// Set if the run follows the course of a scenario, instead of random faults.
     pub scenario: Option<Scenario>,
     /// Set if the run has one fault, during which clients must go on.
     pub outage: Option<Outage>,
@@ -217,6 +217,12 @@ fn engine(rng: &mut StdRng) -> Option<Engine> {
 impl Plan {
     /// The plan of a seed.
     pub fn new(seed: u64, mutation: Option<Mutation>) -> Self {
+        let bias = mutation.and_then(Mutation::bias);
+        Self::biased(seed, mutation, bias.map(|bias| bias.apply))
+    }
+
+    /// The same, with a bias in place of the choices that make seeds special.
+    fn biased(seed: u64, mutation: Option<Mutation>, bias: Option<fn(&mut Self)>) -> Self {
         // Each part draws from random numbers of its own, so a change of one part leaves the others
         // as they were.
         let part = |name: &str| StdRng::seed_from_u64(derive(seed, &format!("plan {name}")));
@@ -322,8 +328,8 @@ impl Plan {
             plan.faults.clock_jump.get_or_insert(Duration::from_secs(2));
         }
         plan.add_locks(&mut part("locks"));
-        if let Some(bias) = mutation.and_then(Mutation::bias) {
-            (bias.apply)(&mut plan);
+        if let Some(bias) = bias {
+            bias(&mut plan);
         } else {
             plan.vary(&part);
             plan.coordination = Coordination::new(&mut part("coordination"));

@@ -29,8 +29,8 @@ const CLIENTS: usize = 16;
 /// About the size of the key and the value of an account.
 const ACCOUNT_BYTES: u64 = 22;
 
-/// A cluster with default timers and no archive. Both sizes have two regions and a witness, and the
-/// same clients and accounts, so that they show which costs grow.
+/// A kind of run that is chosen by name. Both sizes have default timers, two regions and a witness,
+/// and the same clients and accounts, so that they show which costs grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
     /// 20 nodes, 64 ranges, 2 journal groups.
@@ -41,9 +41,17 @@ pub enum Scenario {
     Outage,
     /// Three nodes. Counts the round trips of SQL transactions that are far from their owners.
     RoundTrips,
+    /// The seed's cluster and faults. Unique keys, foreign keys and SERIALIZABLE must hold while
+    /// their tables divide and move.
+    Constraints,
 }
 
 impl Scenario {
+    /// Whether its seeds differ enough to run a series.
+    pub fn has_series(self) -> bool {
+        matches!(self, Self::Outage | Self::Constraints)
+    }
+
     /// The plan. The seed still decides the clients' keys, the clocks and the order of events.
     pub fn plan(self, seed: u64) -> Plan {
         let (node_counts, ranges, shards) = match self {
@@ -51,6 +59,7 @@ impl Scenario {
             Self::Large => (NodeCounts::apart(12, 16, 24, 6), 256, 16),
             Self::Outage => return Plan::of_outage(seed, seed, None),
             Self::RoundTrips => return far_from_owners(seed),
+            Self::Constraints => return Plan::biased(seed, None, Some(Plan::divide_constraints)),
         };
         let mut plan = Plan {
             scenario: Some(self),

@@ -163,6 +163,36 @@ impl Plan {
         self.commit_quickly();
     }
 
+    /// Unique keys, foreign keys and SERIALIZABLE, in tables that divide and move under the seed's
+    /// faults. Odd seeds also change the schema.
+    pub(super) fn divide_constraints(&mut self) {
+        self.sql = Some(SqlClients {
+            works: vec![Work::Names, Work::Families, Work::Rooms],
+            read_committed_sessions: 1,
+            change_every: (self.seed % 2 == 1).then_some(Duration::from_millis(1_500)),
+            ..SqlClients::waiting(&[Work::Names, Work::Families])
+        });
+        self.has_locks = true;
+        // Some seeds draw no fault that ends an owner, and locks would hide a missing check.
+        self.faults.crash.get_or_insert(Duration::from_secs(4));
+        self.faults.lock_loss.get_or_insert(Duration::from_millis(200));
+        self.commit_quickly();
+        self.chaos = Duration::from_secs(20);
+        // The number of ranges is limited, so other keys get none. Their clients only cost time.
+        self.ranges = Ranges::default();
+        self.adders.clear();
+        self.clients.hosts.truncate(1);
+        for host in &mut self.clients.hosts {
+            host.workers.truncate(1);
+        }
+        self.changes = Some(RangeChanges {
+            weights: [2, 3, 1],
+            always_divides: true,
+            ..RangeChanges::restless(&self.clients, self.keys)
+        });
+        self.split_tables();
+    }
+
     /// Splits the tables in every other quiet seed, and in most other seeds with SQL.
     pub(super) fn choose_table_splits(&mut self, rng: &mut StdRng) {
         let is_chosen = match self.is_quiet {
@@ -186,6 +216,7 @@ impl Plan {
             weights: [1, 3, 1],
             keys: Vec::new(),
             most_streams: 16,
+            always_divides: false,
             host: ClientHost::at_routers(Region::A),
         });
         changes.weights = changes.weights.map(|weight| weight.max(1));

@@ -10,7 +10,7 @@ use meridian_rpc::internal::{BalancerChange, ChangeRequest, DivideRange, balance
 use meridian_rpc::meta::set_to_wire;
 use meridian_rpc::v1::BalancerNote;
 use meridian_rpc::{LocalNodes, Network, map_change};
-use meridian_types::mutation::{PATHS, Rule};
+use meridian_types::mutation::PATHS;
 use meridian_types::{ClusterVersion, Key, KeyRange, KeySet, Span, Stripes, TABLES_PREFIX, TableKey};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
@@ -18,7 +18,6 @@ use rand::{Rng, SeedableRng};
 
 use super::OPERATOR;
 use crate::cluster::Shared;
-use crate::mutation::Mutation;
 use crate::plan::TableSplits;
 use crate::seams::derive;
 use crate::sql::stored;
@@ -42,7 +41,7 @@ impl<'a> Divider<'a> {
             node: OPERATOR.into(),
             region: String::new(),
         };
-        let is_needed = shared.plan.mutation == Some(Mutation::Rule(Rule::StripedSpans));
+        let is_needed = shared.plan.changes.iter().any(|changes| changes.always_divides);
         (rng.random() || is_needed).then(|| Self {
             client,
             shared,

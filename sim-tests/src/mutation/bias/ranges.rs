@@ -117,6 +117,7 @@ pub(super) fn across_takeovers(plan: &mut Plan) {
 pub(super) fn divided(plan: &mut Plan) {
     plan.changes = Some(RangeChanges {
         weights: [1, 4, 1],
+        always_divides: true,
         ..RangeChanges::restless(&plan.clients, plan.keys)
     });
 }

@@ -9,6 +9,6 @@ the check. The same holds for the variants of an enum, and for the required item
 
 cargo-semver-checks does not follow re-exports into other crates. The generated messages and most
 settings are such re-exports, so this check reads rustdoc's JSON of every crate that it reaches.
-That format is unstable: the check is written for Rust 1.95, and test_facts.py notices if it
+That format is unstable: the check is written for Rust 1.100, and test_facts.py notices if it
 misreads another version.
 """

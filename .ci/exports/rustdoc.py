@@ -80,7 +80,7 @@ class Workspace:
             for library in libraries
             if library["package_id"] in metadata["workspace_members"]
         }
-        self.deps_dir = Path(metadata["target_directory"]) / "debug/deps"
+        self.library_dirs = {Path(file).parent for it in libraries for file in it["filenames"]}
         self.crates: dict[str, Crate] = {}
 
     def crate(self, name: str) -> Crate:
@@ -107,7 +107,7 @@ class Workspace:
             *["-Zunstable-options", "--output-format=json", "--document-hidden-items"],
             f"--crate-name={name}",
             f"--edition={library['target']['edition']}",
-            f"-Ldependency={self.deps_dir}",
+            *(f"-Ldependency={directory}" for directory in sorted(self.library_dirs)),
             *(f'--cfg=feature="{feature}"' for feature in library["features"]),
         ]
         for dependency in self.dependencies[package]:

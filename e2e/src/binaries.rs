@@ -15,7 +15,7 @@ pub fn kv_cli() -> PathBuf {
     directory().join("kv-cli")
 }
 
-/// `target/PROFILE`. The test binary itself is in `target/PROFILE/deps`.
+/// `target/PROFILE`. The test binary itself is in `target/PROFILE/build/PACKAGE/HASH/out`.
 fn directory() -> &'static Path {
     static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
     DIRECTORY.get_or_init(|| {
@@ -24,9 +24,9 @@ fn directory() -> &'static Path {
         }
         let test = std::env::current_exe().expect("the path of the running test");
         let directory = test
-            .parent()
-            .and_then(Path::parent)
-            .expect("target/PROFILE/deps/TEST")
+            .ancestors()
+            .nth(5)
+            .expect("a test below target/PROFILE")
             .to_owned();
         build(&directory);
         directory

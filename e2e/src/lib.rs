@@ -13,6 +13,8 @@ mod ports;
 pub mod region_loss;
 mod tap;
 
+// A dependency only for its features: see Cargo.toml.
+use ahash as _;
 pub use binaries::{kv_cli, meridian};
 pub use cluster::{Cluster, Replicas, alone};
 pub use kv_bench::system::{Block, Firewall};

@@ -76,7 +76,7 @@ pub(crate) struct Random(Arc<Mutex<StdRng>>);
 
 impl Random {
     pub(crate) fn new(seed: Option<u64>) -> Self {
-        let rng = seed.map_or_else(StdRng::from_os_rng, StdRng::seed_from_u64);
+        let rng = seed.map_or_else(rand::make_rng, StdRng::seed_from_u64);
         Self(Arc::new(Mutex::new(rng)))
     }
 

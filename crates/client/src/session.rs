@@ -260,7 +260,7 @@ impl Session {
     pub(crate) fn new_txn_id(&self, random: &Random) -> TxnId {
         let now = Duration::from_nanos(self.now().0);
         let mut noise = [0; 10];
-        random.with(|rng| rand::RngCore::fill_bytes(rng, &mut noise));
+        random.with(|rng| rand::Rng::fill_bytes(rng, &mut noise));
         TxnId(uuid::Builder::from_unix_timestamp_millis(millis(now), &noise).into_uuid())
     }
 

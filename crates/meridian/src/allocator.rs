@@ -35,6 +35,8 @@ pub fn fit() -> io::Result<()> {
             "MIMALLOC_RESERVE_OS_MEMORY",
             format!("{}MiB", (room >> 20) / 8 * 5),
         )
+        // A large value that grows would leave the arena, and map twice its size.
+        .env("MIMALLOC_REMAP_THRESHOLD", "0")
         // The C library would map 64 MiB for each thread.
         .env("MALLOC_ARENA_MAX", "1")
         .exec())

@@ -50,7 +50,7 @@ use meridian_rpc::{Listener, ServiceFailure};
 use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -25,7 +25,7 @@ use meridian_rpc::Env;
 use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::{Member, Members, NodeName, RangeMap, Role, StreamId};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep_until};
 
 use outliers::{MIN_DELAY, Outliers};

@@ -23,7 +23,7 @@ pub(crate) async fn run(
     known: ClusterVersion,
     map: watch::Sender<Arc<RangeMap>>,
 ) {
-    for turn in 0_usize.. {
+    for turn in 0..usize::MAX {
         network.activity().sleep(INTERVAL).await;
         let own = map.borrow().clone();
         let is_unlisted = |router: &&NodeName| own.members.state(router).is_none();

@@ -1,7 +1,6 @@
 //! gRPC reflection. Decoding the descriptors takes more processor time than the rest of a node's
 //! start, and few nodes are ever asked. So the first call does it.
 
-use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
@@ -48,13 +47,13 @@ impl<S: NamedService> NamedService for Lazy<S> {
 
 impl<S> Service<Request<Body>> for Lazy<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Clone,
 {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Either<S::Future, Ready<Result<Response<Body>, Infallible>>>;
+    type Error = !;
+    type Future = Either<S::Future, Ready<Result<Response<Body>, !>>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         // Generated servers are always ready.
         Poll::Ready(Ok(()))
     }

@@ -10,7 +10,7 @@ use meridian_rpc::metered::metered;
 use meridian_rpc::{Identity, Listener, LocalNodes, Network, TcpDialer};
 use meridian_types::{NodeName, RangeMap};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -246,7 +246,7 @@ fn listening_ended(address: &str, end: Result<std::io::Result<()>, tokio::task::
 
 /// Logs what is missing until the node is ready, and then that it is ready. After that it answers
 /// the supervisor's watchdog, if there is one. Never returns.
-async fn announce(node: &Node, name: &str, address: &str) -> std::convert::Infallible {
+async fn announce(node: &Node, name: &str, address: &str) -> ! {
     while let Err(error) = node.wait_ready(PROGRESS_INTERVAL).await {
         tracing::info!(node = %name, %error, "waiting");
         notify_supervisor(&[NotifyState::Status(&format!("waiting: {error}"))]);
@@ -255,7 +255,7 @@ async fn announce(node: &Node, name: &str, address: &str) -> std::convert::Infal
     let status = format!("serving at {address}");
     notify_supervisor(&[NotifyState::Ready, NotifyState::Status(&status)]);
     let Some(timeout) = sd_notify::watchdog_enabled() else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     loop {
         notify_supervisor(&[NotifyState::Watchdog]);

@@ -11,7 +11,7 @@ use meridian_client::{Client, Error, ScanOptions, Txn, TxnOptions};
 use meridian_e2e::{Cluster, Layout};
 use meridian_types::KeyRange;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const ACCOUNTS: u64 = 1_000;
 const OPENING_BALANCE: i64 = 100;

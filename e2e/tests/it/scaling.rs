@@ -14,7 +14,7 @@ use meridian_client::{Client, Txn};
 use meridian_e2e::{Cluster, Layout, Replicas, key_in};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 

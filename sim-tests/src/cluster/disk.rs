@@ -10,7 +10,7 @@ use meridian_journal::files::{Fault, Files, MemoryFiles};
 use meridian_journal::wal::segment_number;
 use meridian_storage::Disks;
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::stores::{Stores, StoresCopy};

@@ -9,7 +9,6 @@
 mod batches;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
@@ -22,7 +21,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tonic::Status;
 use tonic::service::Routes;
 use tower::{Layer, Service};
@@ -193,18 +192,18 @@ struct Faulty<S> {
     injector: MessageFaultInjector,
 }
 
-type Answer = Result<Response<Body>, Infallible>;
+type Answer = Result<Response<Body>, !>;
 
 impl<S> Service<Request<Body>> for Faulty<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
     type Response = Response<Body>;
-    type Error = Infallible;
+    type Error = !;
     type Future = BoxFuture<'static, Answer>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.inner.poll_ready(cx)
     }
 
@@ -248,7 +247,7 @@ async fn gone() -> Answer {
 
 async fn late<S>(mut inner: S, request: Request<Body>, delay: Duration) -> Answer
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Send + 'static,
     S::Future: Send + 'static,
 {
     let executed = tokio::spawn(async move {
@@ -263,7 +262,7 @@ where
 
 async fn twice<S>(mut inner: S, request: Request<Body>, delay: Duration, hears_last: bool) -> Answer
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
     let (parts, body) = request.into_parts();

@@ -38,7 +38,7 @@ use meridian_types::{ClusterId, ClusterVersion, DiskId, NodeName, RangeMap};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 use uuid::Uuid;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use meridian_archive::Error;
 use meridian_archive::objects::MemoryObjects;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::Shared;

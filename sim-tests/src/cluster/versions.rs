@@ -18,7 +18,7 @@ use meridian_storage::{Engine, StoreError};
 use meridian_types::ReplicaId;
 use meridian_types::mutation::PATHS;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const CACHE_BYTES: u64 = 4 << 20;

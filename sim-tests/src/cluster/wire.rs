@@ -13,7 +13,7 @@ use meridian_rpc::network::{Connect, channel_over, tuned};
 use meridian_rpc::{Dialer, listen::Io};
 use meridian_types::NodeName;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meridian_client::{Error, Execute, Expiry, Key, KvError, Timestamp, TxnOptions};
 use meridian_types::mutation::PATHS;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, timeout};
 
 use super::Actor;

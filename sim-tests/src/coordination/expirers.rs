@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meridian_client::{Error, Execute, Expiry, LeaseId, Timestamp, TxnOptions};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{Actor, high, low};

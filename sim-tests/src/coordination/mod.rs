@@ -24,7 +24,7 @@ use std::time::Duration;
 use meridian_client::{Client, Error, Key, KeyRange, LeaseId, ScanOptions, Timestamp};
 use meridian_types::LEASES_PREFIX;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use crate::cluster::time::SimTime;

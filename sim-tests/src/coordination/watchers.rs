@@ -7,7 +7,7 @@ use meridian_client::{
     WatchOptions,
 };
 use meridian_types::mutation::PATHS;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Actor, Notes, PAUSE};

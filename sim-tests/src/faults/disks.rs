@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_types::{MemberState, NodeName, StreamId};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use turmoil::Sim;
 

@@ -16,7 +16,7 @@ use meridian_archive::{Archive, Kind, Span};
 use meridian_types::{Key, KeyRange, Timestamp};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Log, Violation};
 use crate::cluster::watched::Values;
@@ -84,7 +84,7 @@ async fn compare(plan: &Plan, committed: &[&Decided], values: &Values, files: &M
     let rng = &mut StdRng::seed_from_u64(derive(plan.seed, "restores"));
     for Span { from, to } in windows {
         let commits = committed
-            .choose_multiple(rng, MOMENTS)
+            .sample(rng, MOMENTS)
             .flat_map(|decided| [decided.commit.0 - 1, decided.commit.0]);
         let mut moments: Vec<u64> = commits.chain([from.0, to.0]).collect();
         moments.extend((0..MOMENTS).map(|_| rng.random_range(from.0..=to.0)));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_archive::{Settings, Sizes};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::pick;

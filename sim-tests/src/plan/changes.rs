@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_types::Key;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{ClientHost, Clients, Ranges, Region, pick};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_types::limits::MIN_LEASE_TTL;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{ClientHost, LEAST_RECENT_BYTES_FAR, Plan};

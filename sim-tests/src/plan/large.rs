@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_sql::transaction::Thresholds;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Faults, Plan, SqlClients, pick};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_adjudicator::Balance;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{ClientHost, Faults, Plan, Ranges, Region, SqlClients, pick};

@@ -54,7 +54,7 @@ use meridian_adjudicator::Balance;
 use meridian_storage::Engine;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::mutation::Mutation;
 use crate::seams::derive;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::scenario::undisturbed;
 use super::{ClientHost, Clients, Growth, Joins, NodeCounts, Plan, Ranges, Regions, WorkloadKind, pick};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meridian::config::PlacementSettings;
 use meridian_types::Key;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Faults, Plan, Ranges, Shards, pick};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian::config::RangeSection;
 use meridian_types::Key;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 

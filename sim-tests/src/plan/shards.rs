@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use meridian_types::{Key, KeyRange};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meridian_sql::catalog::{FIRST_OID, keys};
 use meridian_sql::{Datum, encoding};
 use meridian_types::Key;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 

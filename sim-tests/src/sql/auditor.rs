@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meridian_sql::SqlResult;
 use meridian_sql::error::state;
-use rand::Rng;
+use rand::RngExt;
 
 use super::session::{Level, Session, integer};
 use super::stored::Inspector;

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use meridian_sql::SqlResult;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::notes::Notes;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use meridian_sql::error::state;
 use meridian_sql::{Datum, SqlError, SqlResult};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::notes::Notes;

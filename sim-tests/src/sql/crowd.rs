@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_sql::Datum;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::counters::{COUNTERS, INCREMENT, read_recent};

@@ -9,7 +9,7 @@
 //! ```
 
 use meridian_sql::SqlResult;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::session::{NO_REPLAY, Session, integer};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use meridian_sql::SqlResult;
 use meridian_sql::error::state;
 use meridian_types::LOCK_CERTAIN_FOR;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::Process;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use meridian_sql::error::state;
 use meridian_sql::{Datum, SqlResult};
 use meridian_types::mutation::PATHS;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::Process;

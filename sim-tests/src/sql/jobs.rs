@@ -6,7 +6,7 @@
 //! ```
 
 use meridian_sql::{Datum, SqlResult};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::notes::Notes;

@@ -96,7 +96,7 @@ use futures::{FutureExt, StreamExt};
 use meridian_sql::error::state;
 use meridian_sql::{SqlError, SqlResult};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use crate::cluster::Shared;

@@ -8,7 +8,7 @@
 use std::fmt::Write;
 
 use meridian_sql::SqlResult;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::session::{Session, integer};

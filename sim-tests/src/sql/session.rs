@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_sql::error::state;
 use meridian_sql::{Datum, SqlError, SqlResult};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 

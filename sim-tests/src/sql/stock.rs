@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use meridian_sql::{Datum, SqlResult};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::notes::Notes;

@@ -10,7 +10,7 @@ use meridian_sql::error::state;
 use meridian_sql::store::{Begin, Store};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_sql_gateway::ClientStore;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use meridian_client::{Client, Error, Execute, Key, Outcome as Fate, TxnOptions};
 use meridian_types::AtomicOperation::{self, Add, Max, Min};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use super::recorded::text;

@@ -1,7 +1,7 @@
 //! Transfers between accounts, and sums over all accounts.
 
 use meridian_client::{CommitOptions, LockerId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::recorded::Handle;

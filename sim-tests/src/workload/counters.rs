@@ -4,7 +4,7 @@
 //! A counter's value is its number and the name of its writer, which makes every version unique.
 
 use meridian_client::Error;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::COUNTERS;

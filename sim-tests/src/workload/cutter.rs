@@ -12,7 +12,7 @@ use meridian_rpc::{LocalNodes, Network, map_change};
 use meridian_types::{KeyRange, MemberChange, PlacementChange, PlacementStep};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Control, Phase};
 use crate::cluster::Shared;
@@ -43,10 +43,7 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>) -> turmoil::Result {
             .all(|replica| replica.keys == KeyRange::all());
         if is_whole && members.placement.borders.is_empty() {
             let count = rng.random_range(1..=2);
-            let steps = cuts
-                .choose_multiple(&mut rng, count)
-                .cloned()
-                .map(PlacementStep::Split);
+            let steps = cuts.sample(&mut rng, count).cloned().map(PlacementStep::Split);
             let change = MemberChange::Place(PlacementChange {
                 version: members.version,
                 steps: steps.collect(),

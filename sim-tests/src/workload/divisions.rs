@@ -14,7 +14,7 @@ use meridian_types::mutation::PATHS;
 use meridian_types::{ClusterVersion, Key, KeyRange, KeySet, Span, Stripes, TABLES_PREFIX, TableKey};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::OPERATOR;
 use crate::cluster::Shared;

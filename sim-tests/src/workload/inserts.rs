@@ -5,7 +5,7 @@
 use std::cell::Cell;
 
 use meridian_client::Error;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::INSERTS;

@@ -1,6 +1,6 @@
 //! An append-only ledger: new keys only, so every acknowledged write must be there at the end.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::LEDGER;

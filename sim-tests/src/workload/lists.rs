@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::LISTS;

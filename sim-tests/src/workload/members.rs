@@ -7,7 +7,7 @@ use meridian_client::KvError;
 use meridian_types::MemberState;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Connect, Connector, Control, Phase};
 use crate::cluster::{Role, Shared};

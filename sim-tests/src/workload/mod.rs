@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use meridian_types::Key;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use crate::cluster::Shared;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use meridian_client::Error;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::MORTALS;

@@ -9,7 +9,7 @@ use meridian_client::{Client, KvError, RangeChange, ScanOptions};
 use meridian_types::{Key, KeyRange, RangeMap, TABLES_PREFIX};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::divisions::Divider;
 use super::{Control, Phase};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meridian_client::{Error, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::PAGES;

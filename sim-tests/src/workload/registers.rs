@@ -1,7 +1,7 @@
 //! Registers: reads, scans, writes after reads, and blind writes, some of them serializable. All
 //! values are unique.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::REGISTERS;

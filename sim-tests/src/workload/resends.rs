@@ -10,7 +10,7 @@ use meridian_client::proto::{ExecuteRequest, Mutation, Precondition, preconditio
 use meridian_client::{CommitToken, KvError, Timestamp, TxnId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tonic::transport::Channel;
 
 use super::{Connect, Connector, Control, Phase, Recorder};

@@ -2,7 +2,7 @@
 //! transaction itself must see exactly what is left.
 
 use meridian_client::Error;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::SAVEPOINTS;

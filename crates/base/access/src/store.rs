@@ -10,7 +10,7 @@ use meridian_rpc::v1::precondition::Test;
 use meridian_rpc::v1::{ExecuteRequest, ExecuteResponse, GetResponse, Mutation, Precondition};
 use meridian_rpc::{KvError, Network};
 use meridian_types::{NodeName, Timestamp};
-use rand::RngCore;
+use rand::Rng;
 use tokio::time::timeout;
 
 use crate::catalogue::{Catalogue, NewKey, RECORD_KEY};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 /// A series of delays whose upper bound doubles each time, up to a maximum.
 ///
@@ -37,7 +37,7 @@ impl Backoff {
     }
 
     /// The next delay.
-    pub fn next(&mut self, rng: &mut impl Rng) -> Duration {
+    pub fn next(&mut self, rng: &mut impl RngExt) -> Duration {
         let delay = self.bound.mul_f64(rng.random_range(self.least..=1.0));
         self.bound = (self.bound * 2).min(self.max);
         delay

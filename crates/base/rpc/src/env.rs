@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use meridian_clock::SharedClock;
 use meridian_types::{NodeName, TxnId};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use crate::network::Network;
 

@@ -1,6 +1,5 @@
 //! Encodes the members of a cluster, and lets services follow them.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use crate::internal::{ChangeMembers, MapMember, MapMembers};
 pub const DECOMMISSION_DELAY: Duration = Duration::from_secs(1);
 
 /// Calls `apply` with the stored members, if there are any, and after each of their changes.
-pub async fn follow(mut map: watch::Receiver<Arc<RangeMap>>, mut apply: impl FnMut(&Members)) -> Infallible {
+pub async fn follow(mut map: watch::Receiver<Arc<RangeMap>>, mut apply: impl FnMut(&Members)) -> ! {
     let mut applied = 0;
     loop {
         if map.wait_for(|map| map.members.version > applied).await.is_err() {

@@ -1,7 +1,5 @@
 //! Runs a function around every call of a node's services.
 
-use std::convert::Infallible;
-
 use axum::extract::Request;
 use axum::response::IntoResponse;
 use axum::routing::Route;
@@ -14,7 +12,7 @@ use tower::service_fn;
 pub fn intercept<H, F, R>(routes: Routes, handle: H) -> Routes
 where
     H: FnMut(Request, &mut Route) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<R, Infallible>> + Send + 'static,
+    F: Future<Output = Result<R, !>> + Send + 'static,
     R: IntoResponse + 'static,
 {
     let layer = layer_fn(move |mut route: Route| {

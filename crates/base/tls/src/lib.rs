@@ -45,6 +45,11 @@ const HTTP1: &[u8] = b"http/1.1";
 /// libpq 17 and later insist on it when a connection begins with TLS. Others name no protocol.
 const POSTGRES: &[u8] = b"postgresql";
 
-fn provider() -> Arc<CryptoProvider> {
+/// The algorithms of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but aws-lc-rs would be a second library beside it"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -24,30 +24,36 @@ macro_rules! number_id {
 
 number_id!(
     /// A stream: a replicated log in the journal. Each key range has one.
-    StreamId, "s"
+    StreamId,
+    "s"
 );
 number_id!(
     /// A range of keys that one adjudicator owns at a time.
-    RangeId, "r"
+    RangeId,
+    "r"
 );
 number_id!(
     /// The epoch of a stream: it grows with each takeover. Only the owner of the highest epoch
     /// appends.
-    Epoch, "e"
+    Epoch,
+    "e"
 );
 number_id!(
     /// Log sequence number: the position of an entry in its stream. The first entry has 1; 0 means
     /// "before all".
-    Lsn, ""
+    Lsn,
+    ""
 );
 
 number_id!(
     /// A journal group: a fixed set of journal nodes.
-    GroupId, "g"
+    GroupId,
+    "g"
 );
 number_id!(
     /// A replica of a shard, among those of its storage node.
-    ReplicaId, "p"
+    ReplicaId,
+    "p"
 );
 
 impl ReplicaId {

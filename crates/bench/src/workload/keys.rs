@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 /// The range that contains the keys of all users.
 pub const USERS: Range<&[u8]> = b"user".as_slice()..b"uses".as_slice();
@@ -39,7 +39,7 @@ fn scatter(index: u64) -> u64 {
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// A value of random characters of base64.
-pub fn value(random: &mut impl Rng, length: usize) -> Bytes {
+pub fn value(random: &mut impl RngExt, length: usize) -> Bytes {
     let mut value = vec![0; length];
     random.fill_bytes(&mut value);
     for byte in &mut value {

@@ -1,7 +1,7 @@
 //! The zipfian distribution, computed as YCSB does (Gray et al., "Quickly generating billion-record
 //! synthetic databases").
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Draws ranks from 0 on. The probability of rank `k` is proportional to `1 / (k + 1)^theta`.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ impl Zipfian {
     }
 
     /// Draws a rank.
-    pub fn draw(&self, random: &mut impl Rng) -> u64 {
+    pub fn draw(&self, random: &mut impl RngExt) -> u64 {
         let uniform: f64 = random.random();
         let scaled = uniform * self.zeta;
         if scaled < 1.0 || self.count == 1 {

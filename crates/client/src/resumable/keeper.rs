@@ -10,7 +10,7 @@ use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{PinRequest, PinResponse};
 use meridian_types::{KeyRange, Timestamp};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -123,7 +123,7 @@ impl Keeper {
         let is_due = at != 0 && pin.due.is_none_or(|due| due <= Instant::now());
         if is_due || at != pin.request.at {
             if pin.request.sequence == 0 {
-                pin.request.id = client.random.with(Rng::random);
+                pin.request.id = client.random.with(RngExt::random);
                 pin.request.holder.clone_from(&self.holder);
             }
             (pin.request.at, pin.request.sequence) = (at, pin.request.sequence + 1);

@@ -15,7 +15,7 @@ use meridian_rpc::v1::{CommitRequest, RefreshRequest};
 use meridian_types::{
     Addition, Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId, is_table_key,
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, timeout};
 
 use super::Txn;

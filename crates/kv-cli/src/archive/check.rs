@@ -27,7 +27,7 @@ pub(super) async fn check(cluster: &Running<'_>, args: &Check, printer: &mut Pri
     let sample = slices
         .iter()
         .filter_map(public)
-        .choose_multiple(&mut rand::rng(), args.sample.into());
+        .sample(&mut rand::rng(), args.sample.into());
     let dir = tempfile::Builder::new().prefix("meridian-check-").tempdir()?;
     restore(
         &view,

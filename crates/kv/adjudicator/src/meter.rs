@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meridian_rpc::internal::{LoadSample, StreamLoad};
 use meridian_types::{KeyRange, StreamId, TableKey};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 

@@ -93,7 +93,7 @@ fn checksum(label: &str, bytes: &[u8]) -> [u8; 4] {
 
 /// The bytes of a file with this content.
 pub(crate) fn seal(label: &str, key: Option<&SecretKey>, content: &[u8]) -> Result<Bytes> {
-    let mut body = lz4_flex::compress_prepend_size(content);
+    let mut body = lz4_flex::block::compress_prepend_size(content);
     let mut file = [MAGIC, &[FORMAT]].concat();
     if let Some(key) = key {
         let salt = key.encrypt(label, &mut body);
@@ -152,7 +152,7 @@ pub(crate) fn unseal(label: &str, key: Option<&SecretKey>, file: &[u8]) -> Resul
     let sized = lz4_flex::block::uncompressed_size(decrypted.as_deref().unwrap_or(body)).ok();
     let content = sized
         .filter(|(size, _)| *size <= MAX_FILE_BYTES)
-        .and_then(|(size, block)| lz4_flex::decompress(block, size).ok());
+        .and_then(|(size, block)| lz4_flex::block::decompress(block, size).ok());
     content
         .map(Bytes::from)
         .ok_or(Unreadable::Damaged("it cannot be decompressed"))

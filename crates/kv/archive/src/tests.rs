@@ -10,7 +10,7 @@ use meridian_rpc::internal::{WriteRecord, WriteSet};
 use meridian_rpc::write_set;
 use meridian_types::{ClusterId, Key, KeyRange, Timestamp, TxnId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::layer::LayerWriter;
 use crate::objects::{MemoryObjects, Objects};

@@ -8,7 +8,7 @@ use meridian_protocol::events;
 use meridian_rpc::{Env, ServiceFailure, Started};
 use meridian_types::mutation::PATHS;
 use meridian_types::{DiskId, NodeName, StreamId};
-use rand::RngCore;
+use rand::Rng;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 

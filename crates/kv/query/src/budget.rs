@@ -53,7 +53,7 @@ impl Budget {
         }
         let taken = self
             .used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
                 used.checked_add(more).filter(|total| *total <= self.limit)
             });
         match taken {

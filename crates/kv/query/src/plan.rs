@@ -26,7 +26,7 @@ pub(crate) struct RangePart {
     /// All keys of the range.
     pub(crate) keys: KeySet,
     /// The positions of the keys it writes there, among all of its written keys.
-    written: SmallVec<[Range<usize>; 1]>,
+    written: SmallVec<Range<usize>, 1>,
     /// Whether it deletes a span with keys of the range.
     deletes_own: bool,
     /// The positions of the reads that overlap the range, among all of its reads.
@@ -321,7 +321,7 @@ impl Plan {
         if let Some(stream) = hints.busy.filter(|_| hints.is_saturated) {
             return Ok(stream);
         }
-        let candidates: SmallVec<[_; 4]> = parts
+        let candidates: SmallVec<_, 4> = parts
             .map(|(stream, part)| (*stream, round_trip(*stream), part))
             .collect();
         let farthest = candidates.iter().map(|(_, delay, _)| *delay).max();

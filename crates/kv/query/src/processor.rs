@@ -12,7 +12,7 @@ use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::{BeginRequest, BeginResponse};
 use meridian_rpc::{CommittedWatch, Env, KvError, convert};
 use meridian_types::{ClusterVersion, CommitToken, Timestamp, TxnId};
-use rand::RngCore;
+use rand::Rng;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -142,7 +142,7 @@ impl Processor {
     }
 
     /// Reads from the storage nodes among the members, whenever they change.
-    pub(crate) async fn follow_members(&self) -> std::convert::Infallible {
+    pub(crate) async fn follow_members(&self) -> ! {
         let replace = |members: &meridian_types::Members| self.storage.follow(members, &self.env.region);
         meridian_rpc::members::follow(self.owners.map_changes(), replace).await
     }

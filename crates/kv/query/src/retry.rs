@@ -6,7 +6,7 @@ use std::time::Duration;
 use meridian_rpc::backoff;
 use meridian_types::limits;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;

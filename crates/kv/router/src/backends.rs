@@ -12,7 +12,7 @@ use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::{Connection, Network, Transport};
 use meridian_types::{Members, NodeName, Role};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tonic::Code;

@@ -12,7 +12,6 @@ mod policy;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,7 +36,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LOAD_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Runs until the router stops.
-pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
+pub(crate) async fn run(router: &Arc<Router>) -> ! {
     let mut map = router.map.clone();
     let (mut silence, mut loads) = (Since::new(), Loads::default());
     while map.wait_for(|map| !map.journal.groups.is_empty()).await.is_ok() {

@@ -6,7 +6,6 @@
 pub(crate) mod ability;
 pub(crate) mod silence;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +48,7 @@ fn refusal(refused: RemovalRefused) -> KvError {
 }
 
 /// Uses the query processors among the members, whenever these change.
-pub(crate) async fn follow(router: &Router) -> Infallible {
+pub(crate) async fn follow(router: &Router) -> ! {
     let apply = |members: &Members| router.backends.set_members(members, &router.env.region);
     meridian_rpc::members::follow(router.map.clone(), apply).await
 }
@@ -200,7 +199,7 @@ async fn learns(router: &Router, is_wanted: impl Fn(&RangeMap) -> bool) -> bool 
 }
 
 /// Activates joining nodes when they are ready, and removes leaving ones when they have stopped.
-pub(crate) async fn complete_changes(router: &Arc<Router>) -> Infallible {
+pub(crate) async fn complete_changes(router: &Arc<Router>) -> ! {
     let is_changing = |node: &Member| matches!(node.state, MemberState::Joining | MemberState::Leaving);
     let mut map = router.map.clone();
     let mut leaving_since = std::collections::BTreeMap::new();

@@ -15,7 +15,6 @@ mod settings;
 mod tests;
 mod watch;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -39,7 +38,7 @@ use watch::Watch;
 const BUSY_SURVEYS: u32 = 5;
 
 /// Surveys the nodes and changes the placement, for as long as the router runs.
-pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
+pub(crate) async fn run(router: &Arc<Router>) -> ! {
     let settings = router.config.placement;
     let new_watch = || Watch::new(settings, Duration::from_millis(router.config.replace_after_ms));
     let is_needed = |map: &Arc<RangeMap>| {

@@ -3,7 +3,6 @@
 //! A node may be replaced by an older program between the check and the raise. The others refuse
 //! its calls from then on, and it cannot read the range map any more.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -107,7 +106,7 @@ pub(crate) async fn wait_until_known(router: &Arc<Router>, version: ClusterVersi
 
 /// In a cluster that this program has created, raises the version as soon as the meta stream has an
 /// owner.
-pub(crate) async fn raise_when_possible(router: &Arc<Router>) -> Infallible {
+pub(crate) async fn raise_when_possible(router: &Arc<Router>) -> ! {
     let mut pause = FIRST_PAUSE;
     while router.config.raises_version
         && let Err(error) = raise(router).await

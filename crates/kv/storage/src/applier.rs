@@ -7,7 +7,6 @@
 //! No timer gathers larger batches: that saves little work, and reads would wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -190,7 +189,7 @@ impl Applier {
         }
     }
 
-    async fn follow(&mut self) -> Result<Infallible, Stop> {
+    async fn follow(&mut self) -> Result<!, Stop> {
         let mut next_map = self.follow_map();
         let mut expiry = interval(URGENT_FOR);
         expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);

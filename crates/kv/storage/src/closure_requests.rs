@@ -15,7 +15,7 @@ use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{CloseThroughRequest, CloseThroughResponse, Closure};
 use meridian_rpc::running::Running;
 use meridian_types::{Epoch, Key, RangeId, StreamId, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};

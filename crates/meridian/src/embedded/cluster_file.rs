@@ -12,7 +12,7 @@ use meridian_archive::Location;
 use meridian_clock::SharedClock;
 use meridian_journal::{StartError, disk};
 use meridian_types::{ClusterId, ClusterVersion, DiskId};
-use rand::RngCore;
+use rand::Rng;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -82,7 +82,7 @@ pub(super) fn open(
     options: &Options,
     past: Option<Past>,
     clock: &SharedClock,
-    random: &mut dyn RngCore,
+    random: &mut dyn Rng,
 ) -> Result<(File, ClusterId), Error> {
     let path = options.data_dir.join(STATE_FILE);
     let mut state = match read(&path)? {
@@ -141,12 +141,7 @@ fn check(file: &File) -> Result<(), Error> {
     }
 }
 
-fn create(
-    options: &Options,
-    past: Option<Past>,
-    clock: &SharedClock,
-    random: &mut dyn RngCore,
-) -> ClusterFile {
+fn create(options: &Options, past: Option<Past>, clock: &SharedClock, random: &mut dyn Rng) -> ClusterFile {
     let mut new_id = || {
         let mut bytes = [0; 10];
         random.fill_bytes(&mut bytes);

@@ -4,7 +4,6 @@
 //! acts, as on a direct call. It believes them because a node has sent them. So with TLS, a relay
 //! serves only connections with a node's certificate, also while the cluster still admits others.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -98,10 +97,10 @@ impl NamedService for LinkServer {
 
 impl Service<Request<Body>> for LinkServer {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Response<Body>, !>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

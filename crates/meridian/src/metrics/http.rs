@@ -1,7 +1,6 @@
 //! A minimal HTTP server for Prometheus. The listener of the exporter crate would need a runtime of
 //! its own, or more of hyper.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +130,7 @@ async fn answer(
             Some(error) => refuse(&error, scraper.peer.is_some()),
             None => respond(request.method(), request.uri().path(), text),
         };
-        Ok::<_, Infallible>(response)
+        Ok::<_, !>(response)
     });
     let connection = http1::Builder::new()
         .keep_alive(false)

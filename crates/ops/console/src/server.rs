@@ -1,6 +1,5 @@
 //! Accepts connections, encrypts them, and answers their requests with a page or a call.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -188,7 +187,7 @@ async fn respond(
     server: Arc<Server>,
     visitor: Arc<Visitor>,
     request: Request<Incoming>,
-) -> Result<Answer, Infallible> {
+) -> Result<Answer, !> {
     let (head, body) = request.into_parts();
     let answer = match head.uri.path().strip_prefix("/api/") {
         Some(name) => {

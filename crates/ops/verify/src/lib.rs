@@ -35,6 +35,10 @@
 //!
 //! Invariant: a check writes nothing, and whatever it leaves out becomes a finding.
 #![forbid(unsafe_code)]
+#![expect(
+    clippy::result_large_err,
+    reason = "a finding is rare, and follows a call over the network"
+)]
 
 mod finding;
 mod journal;

@@ -237,7 +237,7 @@ impl Binder<'_> {
 
 /// The literal or parameter that a column of the type `unknown` holds.
 pub(crate) fn untyped_value<'p>(plan: &'p mut Plan, column: &QueryColumn) -> Option<&'p mut Expr> {
-    definition(Some(plan).filter(|_| column.ty.oid == Oid::UNKNOWN)?, column.id)
+    definition((column.ty.oid == Oid::UNKNOWN).then_some(plan)?, column.id)
 }
 
 /// The expression of a select list that computes a column.

@@ -260,7 +260,7 @@ impl ExecutionContext {
         self.transaction.written.check(&env.context)?;
         for (key, chunk) in chunk_keys(table, &large).zip(content.chunks(CHUNK_BYTES)) {
             large.checksum = crc32c::crc32c_append(large.checksum, chunk);
-            let block = Some(chunk).filter(|_| compresses).and_then(compressed);
+            let block = compresses.then_some(chunk).and_then(compressed);
             if block.is_some() {
                 tracing::trace!(target: PATHS, path = "value-compressed");
             }

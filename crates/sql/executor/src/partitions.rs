@@ -91,6 +91,6 @@ impl Layout {
 /// The hidden key within a locator, if that is one of this leaf.
 fn hidden_key(leaf: &Table, locator: &Datum) -> Option<Datum> {
     let Datum::Bytea(bytes) = locator else { return None };
-    let mut rest = Some(keys::after_index(bytes)).filter(|_| keys::storage(bytes) == Some(leaf.storage))?;
+    let mut rest = (keys::storage(bytes) == Some(leaf.storage)).then_some(keys::after_index(bytes))?;
     key::take(&mut rest, Oid::UUID, false).ok()
 }

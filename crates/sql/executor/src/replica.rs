@@ -262,7 +262,7 @@ impl Replica {
         // The call of a routine hides further writes from a run, and the next group needs them.
         let run = &*Box::new(run.nested());
         let mut writer = self.writer(run, event, &assigned).await?;
-        let assigned = Some(assigned.as_slice()).filter(|_| event == Event::Update);
+        let assigned = (event == Event::Update).then_some(assigned.as_slice());
         let (identities, tuples): (Vec<Bytes>, Vec<Tuple>) = group.changes.into_iter().unzip();
         if event == Event::Insert {
             let rows = self.new_rows(run, tuples).await?;

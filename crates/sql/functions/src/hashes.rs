@@ -51,9 +51,9 @@ fn lookup3(bytes: &[u8], seed: u64) -> State {
         add(&mut state, [(seed >> 32) as u32, seed as u32, 0]);
         mix(&mut state);
     }
-    let blocks = bytes.chunks_exact(12);
-    let [first, second, third] = words(blocks.remainder());
-    for block in blocks.paced() {
+    let (blocks, rest) = bytes.as_chunks::<12>();
+    let [first, second, third] = words(rest);
+    for block in blocks.iter().paced() {
         add(&mut state, words(block));
         mix(&mut state);
     }

@@ -182,7 +182,7 @@ fn connect(mut builder: Builder, near: &[NodeName], far: &[NodeName], env: &Env)
 
 /// Lets the client call the query processors among the members, whenever these, their fitness or
 /// the routes to them change.
-async fn follow_members(client: Client, config: Config, env: Env) -> std::convert::Infallible {
+async fn follow_members(client: Client, config: Config, env: Env) -> ! {
     let links = env.network.links();
     let mut map = env.network.map();
     let mut fitness = links.fitness_changes();
@@ -227,7 +227,7 @@ async fn follow_members(client: Client, config: Config, env: Env) -> std::conver
             Some(()) = route_changes.next() => used = None,
             Ok(()) = map.changed() => {}
             Ok(()) = fitness.changed() => {}
-            else => return std::future::pending().await,
+            else => std::future::pending::<()>().await,
         }
     }
 }

@@ -120,7 +120,7 @@ impl TempSpace {
             ceiling = usage.ceiling(quota, quota - quota / FAIR_PART) as u64;
         }
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= ceiling);
-        if self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_ok() {
+        if self.used_bytes.try_update(Relaxed, Relaxed, add).is_ok() {
             return Ok(());
         }
         if let Some(tenant) = tenant {

@@ -102,7 +102,7 @@ impl Scheduler {
         // Storage bounds the threads of scans, which must not use up those of statements.
         limit = limit.saturating_add(self.turns.lock().sessions(SCANS));
         let add = |taken| (taken < limit).then_some(taken + 1);
-        self.threads.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.threads.try_update(Relaxed, Relaxed, add).is_ok()
     }
 
     pub(crate) fn job(self: &Arc<Self>, user: &str) -> Arc<Job> {

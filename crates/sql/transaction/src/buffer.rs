@@ -19,7 +19,7 @@ use meridian_sql_types::memory::size::MAX_PACKED_BYTES;
 use meridian_sql_types::memory::{Budget, Held};
 use meridian_types::Write;
 use parking_lot::{Mutex, MutexGuard};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use self::epochs::Epochs;
 pub(crate) use self::epochs::Visibility;
@@ -46,7 +46,7 @@ const MAX_FILTER_BYTES: usize = 64 << 20;
 const PRUNED_VERSIONS: usize = 4;
 
 /// The versions of each key, the oldest first.
-type Memtable = BTreeMap<Bytes, SmallVec<[Version; 1]>>;
+type Memtable = BTreeMap<Bytes, SmallVec<Version, 1>>;
 pub(crate) type SharedMemtable = Arc<Mutex<Memtable>>;
 
 /// The range of all keys of the engine. The record of the roles is among the reserved keys.
@@ -236,7 +236,7 @@ impl Buffer {
         let is_new = match state.memtable.get_or_insert_default().lock().entry(key) {
             Entry::Vacant(entry) => {
                 state.memtable_bytes += entry.key().len();
-                entry.insert(smallvec![version]);
+                entry.insert(SmallVec::from([version]));
                 true
             }
             Entry::Occupied(entry) => {

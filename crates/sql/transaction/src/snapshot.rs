@@ -58,7 +58,7 @@ pub(crate) struct Snapshot {
 struct Cache {
     /// Copies of all keys and values. A slice would keep the whole message of the store in memory.
     bytes: Vec<u8>,
-    entries: SmallVec<[Cached; 3]>,
+    entries: SmallVec<Cached, 3>,
     has_overflowed: bool,
 }
 
@@ -196,7 +196,7 @@ impl Snapshot {
         &self,
         shared: &Transactions,
         key: &[u8],
-    ) -> SqlResult<SmallVec<[Arc<Run>; 2]>> {
+    ) -> SqlResult<SmallVec<Arc<Run>, 2>> {
         let mut runs = SmallVec::new();
         for layer in &self.layers {
             if keys::storage(key).is_some_and(|storage| layer.covers(storage)) && !is_broken(Rule::LayerRead)

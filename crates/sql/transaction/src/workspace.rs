@@ -80,7 +80,7 @@ pub(crate) struct State {
     /// Keys that are checked only from these timestamps on.
     pub(crate) floors: BTreeMap<Bytes, u64>,
     /// The keys that were read, once for each read, unless there were too many or a range.
-    reads: SmallVec<[Bytes; 2]>,
+    reads: SmallVec<Bytes, 2>,
     has_other_reads: bool,
     pub(crate) sizes: Sizes,
     pub(crate) loads: BTreeMap<u32, Load>,

@@ -32,7 +32,7 @@ pub(crate) fn is_limit(setting: &str) -> bool {
 pub(crate) fn add_within(counter: &AtomicUsize, amount: usize, limit: usize) -> Option<usize> {
     let add = |used: usize| used.checked_add(amount).filter(|sum| *sum <= limit);
     counter
-        .fetch_update(Relaxed, Relaxed, add)
+        .try_update(Relaxed, Relaxed, add)
         .ok()
         .map(|before| before + amount)
 }

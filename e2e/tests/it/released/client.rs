@@ -3,7 +3,7 @@
 //! no longer `Send`, or a type that can no longer be inferred.
 //!
 //! Change existing lines only if a promise is broken on purpose.
-#![allow(dead_code, clippy::unwrap_used)]
+#![allow(dead_code, clippy::clone_on_copy, clippy::unwrap_used)]
 
 use std::time::Duration;
 

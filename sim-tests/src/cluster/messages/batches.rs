@@ -15,7 +15,7 @@ use meridian_rpc::internal::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use prost::{DecodeError, Message};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::MessageFaultInjector;

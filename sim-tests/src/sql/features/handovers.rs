@@ -8,7 +8,7 @@
 
 use meridian_sql::SqlResult;
 use meridian_sql::error::state;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 
@@ -55,7 +55,7 @@ pub(super) async fn run(process: &Process) {
     ensure(process, &mut session(process, "starter", 0), SETUP, &[]).await;
     let mut rng = process.rng("sql-handovers");
     let mut laps = Laps::default();
-    for node in 0.. {
+    for node in 0..usize::MAX {
         let places = [("runner", node), ("neighbour", node), ("stranger", node + 1)];
         let mut runners = places.map(|(name, node)| Runner {
             session: session(process, name, node),

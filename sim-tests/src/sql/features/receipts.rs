@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join3;
 use meridian_sql::SqlResult;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 
 use super::{PAUSE, ensure, insist, session};
@@ -22,7 +22,7 @@ const SETUP: &str = "CREATE TABLE IF NOT EXISTS stub (id int PRIMARY KEY)";
 pub(super) async fn run(process: &Process) {
     ensure(process, &mut session(process, "printer", 0), SETUP, &[]).await;
     let mut rng = process.rng("sql-receipts");
-    for round in 0.. {
+    for round in 0..usize::MAX {
         let delay = rng.random_range(Duration::ZERO..=3 * PAUSE);
         if let Err(error) = race(process, round, delay).await {
             process.notes.judge("sql-receipts", &error, &[]);

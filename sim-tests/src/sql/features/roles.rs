@@ -13,7 +13,7 @@
 use futures::future::join;
 use meridian_sql::error::state;
 use meridian_types::mutation::PATHS;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 
 use super::{PAUSE, Verdict, ensure, expect_refusal, insist, session};

@@ -15,7 +15,7 @@ use std::time::Duration;
 use meridian_sql::SqlResult;
 use meridian_sql::error::state;
 use meridian_types::mutation::PATHS;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use meridian_sql::error::state;
 use meridian_sql::{Datum, SqlResult};
 use meridian_types::mutation::PATHS;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
 use super::{PAUSE, Verdict, ensure, insist, session, until};

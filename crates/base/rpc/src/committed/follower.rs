@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use meridian_types::{NodeName, Position, StreamId, limits};
-use rand::Rng;
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -102,7 +102,7 @@ impl Follower {
         mut stream: Messages<WatchBatch>,
         rng: &mut StdRng,
     ) -> FollowEnd {
-        let nearest = self.nearest_caught_up(index, rng.clone());
+        let nearest = self.nearest_caught_up(index, rng.fork());
         let ahead = self.node_ahead(index, rng);
         tokio::pin!(nearest, ahead);
         loop {

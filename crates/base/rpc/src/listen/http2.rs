@@ -1,7 +1,6 @@
 //! Speaks HTTP/2 on one accepted connection. The server of tonic would do the same, but its tasks
 //! cannot be [carried](crate::carry).
 
-use std::convert::Infallible;
 use std::pin::pin;
 
 use http::{Request, Response};
@@ -80,7 +79,7 @@ fn call(
     routes: Routes,
     connection: Connection,
     mut request: Request<Incoming>,
-) -> impl Future<Output = Result<Response<CountedBody>, Infallible>> {
+) -> impl Future<Output = Result<Response<CountedBody>, !>> {
     let open = OpenCall::new(connection.clone());
     request.extensions_mut().insert(connection);
     let limit = crate::timeout::of_call(request.headers());
@@ -125,10 +124,10 @@ mod tests {
 
     impl tower::Service<Request<Body>> for Slow {
         type Response = Response<Body>;
-        type Error = Infallible;
-        type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+        type Error = !;
+        type Future = BoxFuture<'static, Result<Response<Body>, !>>;
 
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
 

@@ -118,7 +118,7 @@ fn bytes_of(mut message: &[u8], wanted: u32) -> Option<&[u8]> {
 mod tests {
     use meridian_types::Timestamp;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::convert::range_from_bytes;

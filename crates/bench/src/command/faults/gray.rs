@@ -1,6 +1,5 @@
 //! A node is slow: which share of their rate the clients of the others keep.
 
-use std::convert::Infallible;
 use std::process::Command;
 use std::time::Duration;
 
@@ -66,7 +65,7 @@ pub(super) async fn measure(cluster: &mut Cluster, node: Region, slowness: Slown
     }
 }
 
-async fn inject(cluster: &mut Cluster, node: Region, slowness: Slowness) -> Result<Infallible> {
+async fn inject(cluster: &mut Cluster, node: Region, slowness: Slowness) -> Result<!> {
     match slowness {
         Slowness::Late => cluster
             .nodes()

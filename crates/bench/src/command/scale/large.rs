@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meridian::config::Role;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::args::ScaleArgs;

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 pub(super) const BLOCK_BYTES: usize = 4_096;
@@ -68,7 +68,7 @@ impl Disk {
     }
 
     /// The time of reading one random block.
-    pub(super) fn time_read(&self, random: &mut impl Rng) -> io::Result<Duration> {
+    pub(super) fn time_read(&self, random: &mut impl RngExt) -> io::Result<Duration> {
         let (bytes, file) = self
             .files
             .choose(random)

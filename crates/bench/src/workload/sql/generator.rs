@@ -1,7 +1,7 @@
 //! Generates the operations of each client in SQL.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::SqlWorkload;
 use super::tables::{CUSTOMERS, SqlSize, TELLERS};

@@ -2,7 +2,7 @@
 //! think times.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::Isolation;
 use super::script::{Script, Variables, script};

@@ -11,7 +11,7 @@ use meridian_types::{
     RangeMapEntry, Role, StreamEnd, TableKey, Timestamp,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::policy::{ClusterLoad, Policy, may_rest};
 use crate::config::Balance;

@@ -11,7 +11,7 @@ use meridian_types::Timestamp;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::closures::check_closed_timestamps;

@@ -15,7 +15,7 @@ use meridian_types::{Attempt, Epoch, Key, KeyRange, StreamId, TxnId};
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, Decider};

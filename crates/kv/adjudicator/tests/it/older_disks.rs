@@ -12,7 +12,7 @@ use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_types::NodeName;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Txn};

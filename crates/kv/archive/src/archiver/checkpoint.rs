@@ -8,7 +8,7 @@ use meridian_protocol::deletions::Deleted;
 use meridian_rpc::Env;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, LEASES_PREFIX, NodeName, Role, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::session::{Job, Session};

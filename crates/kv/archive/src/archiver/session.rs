@@ -8,7 +8,7 @@ use futures::future::{join, join5};
 use meridian_rpc::figure;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_types::Timestamp;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::transactions::TransactionCopier;

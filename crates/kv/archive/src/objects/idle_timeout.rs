@@ -111,7 +111,7 @@ mod tests {
     }
 
     async fn slow_store() -> impl ObjectStore {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = (*meridian_tls::provider()).clone().install_default();
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", socket.local_addr().unwrap());
         tokio::spawn(async move {

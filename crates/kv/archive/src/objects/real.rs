@@ -69,7 +69,7 @@ fn directory(dir: &std::path::Path, may_create: bool) -> Opened {
 
 fn bucket(bucket: Bucket) -> Opened {
     // Fails if the program has chosen a provider already, which is as good.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = (*meridian_tls::provider()).clone().install_default();
     let retry = RetryConfig {
         max_retries: RETRIES,
         retry_timeout: RETRY_TIMEOUT,

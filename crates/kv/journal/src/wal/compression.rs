@@ -57,7 +57,7 @@ mod tests {
     use meridian_rpc::internal::Entry;
     use meridian_types::StreamId;
     use rand::rngs::StdRng;
-    use rand::{RngCore, SeedableRng};
+    use rand::{Rng, SeedableRng};
 
     use super::*;
     use crate::wal::format::{Decoded, decode};

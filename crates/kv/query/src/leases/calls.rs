@@ -11,7 +11,7 @@ use meridian_rpc::v1::lease_request::Action;
 use meridian_rpc::v1::{ExpiringKey, LeaseInfo, LeaseRequest, LeaseResponse};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, Timestamp, limits};
-use rand::RngCore;
+use rand::Rng;
 use tokio::time::Instant;
 
 use super::records::{self, Queue, Record};

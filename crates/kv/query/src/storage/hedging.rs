@@ -75,7 +75,7 @@ impl Hedging {
     pub fn spend(&self) -> bool {
         let spent = self
             .budget
-            .fetch_update(Relaxed, Relaxed, |budget| budget.checked_sub(HEDGE));
+            .try_update(Relaxed, Relaxed, |budget| budget.checked_sub(HEDGE));
         spent.is_ok()
     }
 }

@@ -8,7 +8,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::v1::{BeginRequest, Isolation, KeySpan, ScanRequest};
 use meridian_types::{Key, KeyRange, RowLookup};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::{Cluster, Txn};
 

@@ -7,7 +7,7 @@ use meridian_query::Config;
 use meridian_rpc::v1::predicate::Op;
 use meridian_rpc::v1::{Predicate, ScanRequest};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::{Cluster, test_config};
 use crate::world::holds;

@@ -7,7 +7,7 @@ use meridian_types::{
 };
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::policy::{Survey, plan};
 use super::{LOAD_INTERVAL, Loads};

@@ -9,7 +9,7 @@ use meridian_types::{
 };
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::layout::{Health, Survey, SurveyedNode, quotas};
 use super::policy::{Decision, decide};

@@ -1,7 +1,6 @@
 //! A fake query processor with scripted answers that records what it receives.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -165,14 +164,14 @@ impl<S: NamedService> NamedService for Scripted<S> {
 
 impl<S> Service<HttpRequest<Body>> for Scripted<S>
 where
-    S: Service<HttpRequest<Body>, Response = HttpResponse<Body>, Error = Infallible>,
+    S: Service<HttpRequest<Body>, Response = HttpResponse<Body>, Error = !>,
     S::Future: Send + 'static,
 {
     type Response = HttpResponse<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<HttpResponse<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<HttpResponse<Body>, !>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.inner.poll_ready(cx)
     }
 
@@ -190,11 +189,7 @@ where
     }
 }
 
-async fn play(
-    backend: Backend,
-    script: Script,
-    request: HttpRequest<Body>,
-) -> Result<HttpResponse<Body>, Infallible> {
+async fn play(backend: Backend, script: Script, request: HttpRequest<Body>) -> Result<HttpResponse<Body>, !> {
     let hold = Hold::new(&backend);
     if !matches!(script, Script::Ignore) {
         // A broken request gets no answer, because its caller is gone.
@@ -205,7 +200,7 @@ async fn play(
     }
     let message = frame(&v1::ScanPage::default());
     let first = move || stream::iter([Ok(Frame::data(message.clone()))]);
-    let held = stream::pending().map(move |never: Infallible| {
+    let held = stream::pending().map(move |never: !| {
         let _hold = &hold;
         match never {}
     });

@@ -234,7 +234,7 @@ impl Merger {
     }
 
     /// A part may stay for years. Damage must show while the store can still replace it.
-    async fn scrub(&self) -> std::convert::Infallible {
+    async fn scrub(&self) -> ! {
         let checkpoints = &self.shared.checkpoints;
         let interval = Duration::from_millis(self.shared.config.checkpoint_interval_ms);
         loop {

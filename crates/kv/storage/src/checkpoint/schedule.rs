@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_rpc::Env;
 use meridian_types::{NodeName, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

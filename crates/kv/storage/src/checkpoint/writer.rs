@@ -18,7 +18,7 @@ use meridian_files::is_full;
 use meridian_rpc::Env;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Key, Timestamp};
-use rand::RngCore;
+use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 

@@ -17,7 +17,7 @@ use meridian_rpc::direct::Messages;
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::FeedBatch;
 use meridian_types::NodeName;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::opening::{Opening, describe};

@@ -74,7 +74,7 @@ impl Evaluation {
 
     /// `None`: the page must be read again without the program.
     pub fn finish(self) -> Option<Vec<u8>> {
-        let program = Some(self.program).filter(|_| !self.has_panicked)?;
+        let program = (!self.has_panicked).then_some(self.program)?;
         catch_unwind(AssertUnwindSafe(|| program.finish())).ok()?
     }
 }

@@ -30,7 +30,7 @@ const MAX_GOT_BYTES: usize = 12 << 20;
 pub(super) const ROW_OVERHEAD_BYTES: usize = 24;
 
 /// Ascending and distinct.
-pub(super) type RangeIds = SmallVec<[RangeId; 2]>;
+pub(super) type RangeIds = SmallVec<RangeId, 2>;
 
 fn add_range(ranges: &mut RangeIds, range: RangeId) {
     if let Err(index) = ranges.binary_search(&range) {

@@ -2,7 +2,6 @@
 //!
 //! Messages are read piece by piece, because a row may be far larger than what is kept of it.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,7 +202,7 @@ impl Connection {
     }
 }
 
-async fn keep_cancelling(cancel: Arc<dyn Fn() + Send + Sync>, cancelled: &CancellationToken) -> Infallible {
+async fn keep_cancelling(cancel: Arc<dyn Fn() + Send + Sync>, cancelled: &CancellationToken) -> ! {
     cancelled.cancelled().await;
     loop {
         cancel();

@@ -141,7 +141,7 @@ impl Ddl<'_> {
 
     fn parameter_default(&self, expr: &ast::Expr, ty: Oid) -> SqlResult<String> {
         let mut binder = self.definer();
-        let to = Some(ty.into()).filter(|_| !is_polymorphic(ty));
+        let to = (!is_polymorphic(ty)).then_some(ty.into());
         let (definition, value) = binder.define_expression(expr, None, to, "DEFAULT expressions")?;
         let given = binder.type_name(value.ty.oid);
         if to.is_some_and(|to| binder.coerce(value, to, CastContext::Assignment).is_err()) {

@@ -98,7 +98,7 @@ fn part_range(name: AdvisoryLock, start: u8, end: u8) -> (Bytes, Bytes) {
 /// The keys and the ranges with the traces of the holders that exclude a lock. They leave out the
 /// key of the lock: within a checked range, it would not let its holder refuse a commit (R24).
 pub(super) fn excluding_traces(named: SessionLock) -> Traces {
-    let single = [b'h', b'x'].map(|part| keys::advisory(named.name, part));
+    let single = b"hx".map(|part| keys::advisory(named.name, part));
     let ranges = match named.is_shared {
         true => Vec::new(),
         false => vec![

@@ -87,8 +87,8 @@ impl SessionLock {
     /// The keys of its record: the holder, and the stamp.
     pub(super) fn record_keys(self, owner: &[u8]) -> [Bytes; 2] {
         match self.is_shared {
-            true => [b's', b't'].map(|part| [&keys::advisory(self.name, part), owner].concat().into()),
-            false => [b'h', b'u'].map(|part| keys::advisory(self.name, part)),
+            true => b"st".map(|part| [&keys::advisory(self.name, part), owner].concat().into()),
+            false => b"hu".map(|part| keys::advisory(self.name, part)),
         }
     }
 }

@@ -187,7 +187,7 @@ impl Writer<'_> {
                 .before_row(self.run, Event::Insert, None, Some(row))
                 .await?
             {
-                let free = Some(&mut free).filter(|_| !self.is_disturbed());
+                let free = (!self.is_disturbed()).then_some(&mut free);
                 self.insert_chunk(vec![row], conflict, free, results).await?;
             }
         }

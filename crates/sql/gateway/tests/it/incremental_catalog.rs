@@ -12,7 +12,7 @@ use meridian_sql::session::{Execution, Session};
 use meridian_sql::store::{Begin, Store};
 use meridian_sql_gateway::ClientStore;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::embedded::{Embedded, Layout};
 

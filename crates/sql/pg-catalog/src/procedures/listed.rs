@@ -146,7 +146,7 @@ impl Parameter<'_> {
     pub(crate) fn default_text(&self, env: &Env) -> Option<String> {
         self.default.map(|text| match self.ty {
             ty if !self.is_built_in => {
-                let ty = Some(ty.into()).filter(|_| !meridian_sql_binder::is_polymorphic(ty));
+                let ty = (!meridian_sql_binder::is_polymorphic(ty)).then_some(ty.into());
                 expressions::shown(env, None, text, ty, false)
             }
             Oid::BOOL | Oid::INT4 | Oid::FLOAT8 => text.to_owned(),

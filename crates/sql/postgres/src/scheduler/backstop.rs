@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 /// No statement fails that has taken less. One huge page has half of it.
 const MIN_BYTES: u64 = 4 << 20;
-/// How long a victim and the allocator may take to return its memory.
-const RELEASE_TIME: Duration = Duration::from_secs(3);
+/// How long a victim and the allocator, which waits for 4 s, may take to return its memory.
+const RELEASE_TIME: Duration = Duration::from_secs(6);
 
 struct Statement<V> {
     victim: V,

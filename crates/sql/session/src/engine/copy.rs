@@ -438,11 +438,11 @@ impl EngineSession {
         };
         // Its routines would use the former storage, and a replay would not repeat their writes.
         if is_row_by_row(&copy.plan) {
-            copy.target = Some(target).filter(|_| !is_large);
+            copy.target = (!is_large).then_some(target);
             return Ok(());
         }
         let Some(table) = open.begin_bulk_load(&target.table, is_large).await? else {
-            copy.target = Some(target).filter(|_| !is_large);
+            copy.target = (!is_large).then_some(target);
             return Ok(());
         };
         Arc::make_mut(&mut copy.frame.env).catalog = open.catalog.clone();
@@ -457,7 +457,7 @@ impl EngineSession {
                 .indexes
                 .iter()
                 .any(|index| index.is_deferrable || index.is_exclusion());
-        copy.bulk_load = Some(target.table).filter(|_| target.was_replayable && !needs_checks);
+        copy.bulk_load = (target.was_replayable && !needs_checks).then_some(target.table);
         Ok(())
     }
 

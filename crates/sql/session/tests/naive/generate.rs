@@ -1,6 +1,6 @@
 //! Generates tables and queries. Everything that it generates is valid, and no query fails.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

@@ -28,7 +28,7 @@ struct Countdown(AtomicUsize);
 
 impl Handler for Countdown {
     fn check(&self) -> SqlResult<()> {
-        let left = self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+        let left = self.0.try_update(Relaxed, Relaxed, |left| left.checked_sub(1));
         left.map(drop).map_err(|_| cancelled())
     }
 }

@@ -34,7 +34,7 @@ use meridian_sql::session::{Execution, Session};
 use meridian_sql::value::Numeric;
 use meridian_sql::{Datum, SqlResult, syntax};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use evaluate::{Row, Table};
 use generate::{Generator, TABLES};

@@ -39,7 +39,7 @@ const MAX_PASSED_GUARDS: usize = 1_000;
 /// The tables that a commit writes or checks.
 pub(super) struct Footprint {
     /// Their storage, ascending. `None`: it may be any.
-    tables: Option<SmallVec<[u32; 4]>>,
+    tables: Option<SmallVec<u32, 4>>,
 }
 
 /// The storage of the one table in which all of these keys lie.
@@ -51,7 +51,7 @@ fn table_of((start, end): &Checked) -> Option<u32> {
 
 impl Footprint {
     pub(super) fn of(partitioned: &PartitionedWrites, checks: &[(Checked, u64)]) -> Self {
-        let mut tables = SmallVec::<[u32; 4]>::new();
+        let mut tables = SmallVec::<u32, 4>::new();
         let mut add = |storage: u32| {
             if tables.last() != Some(&storage) {
                 tables.push(storage);
@@ -188,7 +188,7 @@ impl Batch {
     /// `since`. The last layer that had a key decides.
     async fn add(&mut self, storage: &dyn Validation, checked: Checked, since: u64) -> SqlResult<()> {
         // Each part has yet to be compared with so many of the oldest layers.
-        let mut parts = SmallVec::from_buf([(self.read_layers.len(), checked)]);
+        let mut parts = SmallVec::<_, 1>::from([(self.read_layers.len(), checked)]);
         while let Some((layers, checked)) = parts.pop() {
             let Some(position) = self.last_layer_in(layers, &checked, since) else {
                 self.push(storage, checked, since).await?;

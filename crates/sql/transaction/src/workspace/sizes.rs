@@ -65,7 +65,7 @@ pub(crate) struct Sizes {
     /// Of the write set.
     pub(crate) distinct: Size,
     /// Of the row keys of each table, by its storage.
-    pub(crate) tables: SmallVec<[(u32, Size); 2]>,
+    pub(crate) tables: SmallVec<(u32, Size), 2>,
     /// The other keys, which no layer takes, with the epoch of their first write and their bytes.
     direct: BTreeMap<Bytes, (u64, usize)>,
     direct_bytes: usize,

@@ -10,7 +10,7 @@ use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::Transactions;
 use meridian_sql_types::error::state;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::store::{Fault, TestStore};
 use crate::{begin, fill, number, parsed, process, row, values};

@@ -12,7 +12,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::{Key, Write};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::store::{Fault, TestStore};
 use crate::{begin, cluster, fill, number, process, row, values};

@@ -9,7 +9,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{KeyValue, Pages, ProgramScan, Scan, Transaction};
 use meridian_sql_ir::temp::TempSpace;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::store::TestStore;
 use crate::{begin, drain, number, process, row};
@@ -60,8 +60,10 @@ async fn compare(rng: &mut SmallRng, txn: &dyn Transaction, table: u32, model: &
         .map(|id| row(table, id))
         .collect();
     let ranges: Vec<_> = bounds
-        .chunks_exact(2)
-        .map(|pair| (pair[0].clone(), pair[1].clone()))
+        .as_chunks()
+        .0
+        .iter()
+        .map(|[start, end]| (start.clone(), end.clone()))
         .collect();
     let expected: Vec<_> = ranges
         .iter()

@@ -12,7 +12,7 @@ use meridian_sql_transaction::{CommitSettings, Transactions, Workspace};
 use meridian_sql_types::SqlResult;
 use meridian_types::{Key, Lock, LockMode};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::yield_now;
 
 use crate::layers::{lost_on, small, sum};

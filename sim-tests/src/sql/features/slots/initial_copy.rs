@@ -5,7 +5,7 @@
 //! ```
 
 use meridian_sql::error::state;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::timeout;
 
 use super::{attempt, create_slot, drop_slot};

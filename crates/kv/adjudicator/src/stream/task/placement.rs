@@ -7,7 +7,7 @@ use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::ReadyResponse;
 use meridian_rpc::network::links::Fitness;
 use meridian_types::{NodeName, StreamId};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{Role, Task};

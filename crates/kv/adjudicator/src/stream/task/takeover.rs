@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use meridian_protocol::replication::Standing;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{Role, Task};

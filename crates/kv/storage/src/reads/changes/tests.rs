@@ -96,8 +96,10 @@ fn agrees_with_the_history(engine: Arc<dyn VersionStore>) {
     let result = TestRunner::default().run(&cases, |(keys, bounds, since, later, steps)| {
         let bounds: Vec<u8> = bounds.into_iter().collect();
         let ranges: Vec<_> = bounds
-            .chunks_exact(2)
-            .map(|pair| KeyRange::new(key(pair[0]), key(pair[1])))
+            .as_chunks()
+            .0
+            .iter()
+            .map(|[start, end]| KeyRange::new(key(*start), key(*end)))
             .collect();
         let is_asked =
             |number: u8| keys.contains(&number) || ranges.iter().any(|range| range.contains(&[number]));

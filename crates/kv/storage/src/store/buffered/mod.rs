@@ -362,7 +362,7 @@ impl<T: Tree> Tree for Buffered<T> {
     }
 
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: T::Slice) {
-        batch.changes.push((TableKey::from_slice(key), Some(value)));
+        batch.changes.push((TableKey::from(key), Some(value)));
     }
 
     fn bulk_ascent(&self) -> usize {
@@ -375,7 +375,7 @@ impl<T: Tree> Tree for Buffered<T> {
     }
 
     fn remove(&self, batch: &mut Self::Batch, key: &[u8]) {
-        batch.changes.push((TableKey::from_slice(key), None));
+        batch.changes.push((TableKey::from(key), None));
     }
 
     fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {

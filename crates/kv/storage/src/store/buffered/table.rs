@@ -18,7 +18,7 @@ const OVERHEAD_BYTES: usize = 128;
 const MAX_CHUNK: usize = 128;
 
 /// A short key is inlined in the tree's node, so that a search follows no pointer to compare it.
-pub(super) type TableKey = SmallVec<[u8; 64]>;
+pub(super) type TableKey = SmallVec<u8, 64>;
 /// A key with its new value; `None` removes it.
 pub(super) type Change<S> = (TableKey, Option<S>);
 
@@ -218,7 +218,7 @@ pub(super) fn range<S: Clone>(
     end: &Bound<Vec<u8>>,
     direction: Direction,
 ) -> Range<S> {
-    let [start, end] = [start, end].map(|bound| bound.as_ref().map(|key| TableKey::from_slice(key)));
+    let [start, end] = [start, end].map(|bound| bound.as_ref().map(|key| TableKey::from(key.as_slice())));
     Range {
         opened: table.as_ref().map_or(0, |table| table.bytes()),
         table,
@@ -254,15 +254,15 @@ impl<S: Clone + for<'a> From<&'a [u8]>> Range<S> {
         let rest = rest.filter_map(|(key, slot)| Some((key, slot.seen_from(self.opened)?)));
         let rest = directed(rest, self.direction);
         let chunk: Vec<Change<S>> = if bulk.is_empty() {
-            let copy = |(key, value): (&TableKey, Option<&S>)| (TableKey::from_slice(key), value.cloned());
+            let copy =
+                |(key, value): (&TableKey, Option<&S>)| (TableKey::from(key.as_slice()), value.cloned());
             rest.take(self.chunk_len).map(copy).collect()
         } else {
             let [start, end] = [&self.start, &self.end].map(|bound| bound.as_ref().map(TableKey::as_slice));
             let records = directed(bulk.range(start, end), self.direction);
             let rest = rest.map(|(key, value)| (key, value.cloned()));
             let both = merged(rest, records, self.direction).take(self.chunk_len);
-            both.map(|(key, value)| (TableKey::from_slice(key), value))
-                .collect()
+            both.map(|(key, value)| (TableKey::from(key), value)).collect()
         };
         let passed = match self.direction {
             Direction::Forward => &mut self.start,
@@ -270,7 +270,7 @@ impl<S: Clone + for<'a> From<&'a [u8]>> Range<S> {
         };
         drop(content);
         if let Some((last, _)) = chunk.get(self.chunk_len - 1) {
-            *passed = Bound::Excluded(TableKey::from_slice(last));
+            *passed = Bound::Excluded(TableKey::from(last.as_slice()));
             self.table = Some(table);
         }
         self.chunk_len = MAX_CHUNK.min(self.chunk_len * 4);

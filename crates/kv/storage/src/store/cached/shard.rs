@@ -18,7 +18,7 @@ use crate::store::VersionWrite;
 type Hashing = BuildHasherDefault<DefaultHasher>;
 
 /// Most keys fit into the slot of their entry, which spares a lookup one wait for the memory.
-type CachedKey = SmallVec<[u8; 24]>;
+type CachedKey = SmallVec<u8, 24>;
 
 /// The newest version of a key; `None` if it has no version.
 type Newest = Option<Version<Bytes>>;
@@ -26,9 +26,6 @@ type Newest = Option<Version<Bytes>>;
 /// The approximate memory of an entry without its key and value: a slot in the table and up to
 /// three heap allocations.
 const ENTRY_BYTES: u64 = 192;
-/// The assumed average size of an entry. It determines how many evicted keys the cache remembers by
-/// their hashes, which takes about a tenth of the capacity on top.
-const USUAL_ENTRY_BYTES: u64 = 512;
 /// One entry takes at most this fraction of a shard.
 const LARGEST_PART: u64 = 4;
 /// A larger entry is not cached. The search that it would save costs little beside its transfer,
@@ -55,13 +52,12 @@ pub(super) struct Shard {
 impl Shard {
     /// An empty shard of about `capacity` bytes.
     pub fn new(capacity: u64) -> Self {
-        let usual = usize::try_from(capacity / USUAL_ENTRY_BYTES).unwrap_or(usize::MAX);
         let lifecycle = DefaultLifecycle::default();
         Self {
             changes: 0,
             is_off: false,
             largest: capacity / LARGEST_PART,
-            newest: Cache::with(usual, capacity, EntryWeight, Hashing::default(), lifecycle),
+            newest: Cache::with(capacity, EntryWeight, Hashing::default(), lifecycle),
         }
     }
 
@@ -100,7 +96,7 @@ impl Shard {
     pub fn keep(&mut self, key: &[u8], newest: Option<&Version<Bytes>>, changes: u64) {
         let is_stale = self.changes != changes && !is_broken(Rule::CacheNewest);
         if !is_stale && self.fits(key, newest.and_then(|version| version.value.as_ref())) {
-            self.newest.insert(CachedKey::from_slice(key), newest.map(own));
+            self.newest.insert(CachedKey::from(key), newest.map(own));
         }
     }
 
@@ -134,9 +130,7 @@ impl Shard {
         drop(entry);
         if fits {
             // A write does not count as a use of the entry.
-            let replaced = self
-                .newest
-                .replace(CachedKey::from_slice(key), Some(version()), true);
+            let replaced = self.newest.replace(CachedKey::from(key), Some(version()), true);
             debug_assert!(replaced.is_ok(), "it was there");
         } else {
             self.newest.remove(key);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use meridian_protocol::deletions::RangeDeletion;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::deletions::{Model, check, key, keys, purge};
 use super::*;
@@ -65,7 +65,7 @@ fn collects_until_it_is_killed() {
     let store = FjallStore::open_eager(Path::new(&dir)).unwrap();
     let first = applied(&store) + 1;
     store.release(store.horizon().unwrap(), at(first)).unwrap();
-    for lsn in first.. {
+    for lsn in first..u64::MAX {
         store.apply(&entry(lsn)).unwrap();
         if lsn % 3 == 0 {
             // fjall's threads flush the memtable, and compact when they see fit.

@@ -94,7 +94,7 @@ fn applies_until_it_is_killed() {
         return;
     };
     let store = open(&engine, &PathBuf::from(dir));
-    for lsn in applied(&*store) + 1.. {
+    for lsn in applied(&*store) + 1..u64::MAX {
         store.apply(&entry(lsn)).unwrap();
         if lsn % 500 == 0 {
             collect_garbage(&*store, (lsn - 400) * WIDTH, 100);
@@ -131,7 +131,7 @@ fn merges_until_it_is_killed() {
     let store = FjallStore::open_eager(Path::new(&dir)).unwrap();
     let first = applied(&store) + 1;
     store.release(Timestamp::ZERO, Timestamp(first * WIDTH)).unwrap();
-    for lsn in first.. {
+    for lsn in first..u64::MAX {
         store.apply(&entry(lsn)).unwrap();
         if lsn % 8 == 0 {
             store.compact_all();
@@ -179,7 +179,7 @@ fn ingests_until_it_is_killed() {
     if std::env::var(ENGINE).unwrap() == "behind" {
         store.allow_formats(ClusterVersion::WIDER_LIMITS);
     }
-    for lsn in applied(&store) + 1.. {
+    for lsn in applied(&store) + 1..u64::MAX {
         store.apply(&loading_entry(lsn)).unwrap();
     }
 }

@@ -1,7 +1,7 @@
 //! A store gives the space of removed versions back, without further writes.
 
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::*;
 

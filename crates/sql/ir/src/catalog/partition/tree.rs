@@ -53,11 +53,11 @@ impl Catalog {
     /// Its partitions at all levels, each before its own.
     pub fn descendants(&self, table: &Table) -> Vec<&Table> {
         let (mut all, mut pending) = (Vec::new(), Vec::new());
-        let mut next = Some(table.oid).filter(|_| table.is_partitioned());
+        let mut next = table.is_partitioned().then_some(table.oid);
         loop {
             pending.extend(next.into_iter().flat_map(|oid| self.partitions(oid)).rev());
             let Some(found) = pending.pop() else { return all };
-            next = Some(found.oid).filter(|_| found.is_partitioned());
+            next = found.is_partitioned().then_some(found.oid);
             all.push(found);
         }
     }

@@ -47,7 +47,7 @@ pub struct Origins(pub Vec<Origin>);
 impl Origins {
     pub fn push(&mut self, statement: &Arc<Statement>, user: &str, began: [u64; 4]) {
         let is_full = self.0.len() >= MAX_ORIGINS;
-        let statement = Some(statement).filter(|_| !is_full);
+        let statement = (!is_full).then_some(statement);
         let weak = statement.map(Arc::downgrade).unwrap_or_default();
         let user = match self.0.last_mut().filter(|last| is_full || *last.user == *user) {
             Some(last) if last.statement.ptr_eq(&weak) => {

@@ -4,7 +4,6 @@
 //! incrementally into the open transaction, whose write buffer spills.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -55,7 +54,7 @@ pub(super) async fn follow(
     session: &mut EngineSession,
     source: &Source,
     copies: &BTreeMap<Oid, Copied>,
-) -> SqlResult<Infallible> {
+) -> SqlResult<!> {
     let position = worker.position.load(Relaxed);
     let generated = source.generated_columns().await?;
     source.start(position).await?;
@@ -80,7 +79,7 @@ pub(super) async fn follow(
 }
 
 /// Keeps the publisher from timing out during a large transaction, and asks how far it is.
-async fn report(worker: &Worker, source: &Source) -> SqlResult<Infallible> {
+async fn report(worker: &Worker, source: &Source) -> SqlResult<!> {
     loop {
         confirm(worker, source, true).await;
         worker.engine.store.sleep(REPORT_MS).await;
@@ -100,7 +99,7 @@ fn message_of(received: SqlResult<Option<Bytes>>) -> SqlResult<Bytes> {
 }
 
 impl Stream<'_> {
-    async fn run(mut self) -> SqlResult<Infallible> {
+    async fn run(mut self) -> SqlResult<!> {
         let publisher = &*self.source.publisher;
         loop {
             let mut arrived = None;

@@ -1,6 +1,5 @@
 //! The worker of a subscription: its claim, the fence of its transactions, and its errors.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -260,7 +259,7 @@ impl Worker {
         }
     }
 
-    async fn attempt(&self) -> SqlResult<Infallible> {
+    async fn attempt(&self) -> SqlResult<!> {
         self.engine.read_roles().await?;
         let (mut session, subscriber) = (self.session()?, self.engine.subscriber()?);
         loop {

@@ -1,7 +1,7 @@
 //! Shows in `pg_locks` that a session waits for the end of transactions which need hold no lock.
 //!
-//! The waiter holds a lock whose key names the awaited transaction. Nothing conflicts with that, but
-//! every node sees it, and it ends with its statement or its process.
+//! The waiter holds a lock whose key names the awaited transaction. Nothing conflicts with that,
+//! but every node sees it, and it ends with its statement or its process.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Which values of a partition key the valid constraints of a table admit.
 //!
 //! Invariant: the key of every row is in one of the cells. So a condition that is not understood,
-//! or is too much work, admits all values. Unlike the predicate of an index, a CHECK constraint also
-//! admits the rows for which it is NULL.
+//! or is too much work, admits all values. Unlike the predicate of an index, a CHECK constraint
+//! also admits the rows for which it is NULL.
 
 use std::ops::Range;
 

@@ -92,7 +92,7 @@ impl Monitor {
         });
         let (timeout_ms, began) = (Waiting::of(context).timeout_ms, (self.clock)());
         let _shown = context.backend.show_wait(WaitEvent::Relation);
-        let mut listed = Outlasting::new(store, context.session_id, began);
+        let mut listed = Outlasting::new(store, context.session_id, Some(began));
         let is_other = |user: &User| user.0 != context.session_id;
         let (mut awaited, mut nodes) = all.ask(&asker, self.nodes(), is_other).await?;
         let (mut waits, mut pause_ms) = (BTreeMap::<User, u32>::new(), FIRST_PAUSE_MS);

@@ -1,4 +1,4 @@
-//! Shows in `pg_locks` that a session waits for the end of transactions which need hold no lock.
+//! Shows in `pg_locks` that a session waits for the end of transactions, outside any lock's queue.
 //!
 //! The waiter holds a lock whose key names the awaited transaction. Nothing conflicts with that,
 //! but every node sees it, and it ends with its statement or its process.
@@ -8,12 +8,15 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Locker, Store};
+use meridian_sql_types::random::identifier;
 use meridian_types::{Lock, LockEntry, LockMode, LockRequest, LockWait, LockerId};
 
 use super::lock_on;
 
 /// A session, and the number of one of its transactions.
 type Awaited = (u64, u64);
+
+const UNKNOWN_TIME: i64 = i64::MIN;
 
 /// Shows a wait until it is dropped.
 pub struct Outlasting {
@@ -23,12 +26,12 @@ pub struct Outlasting {
 }
 
 impl Outlasting {
-    /// For a wait of this session that has begun at this time.
-    pub fn new(store: &dyn Store, session: u64, began: i64) -> Self {
-        let scope = began.cast_unsigned();
+    /// For a wait of this session that has begun at this time, if that is known.
+    pub fn new(store: &dyn Store, session: u64, began: Option<i64>) -> Self {
+        let scope = identifier();
         Self {
             locker: store.locker(LockerId { session, scope }),
-            began,
+            began: began.unwrap_or(UNKNOWN_TIME),
             shown: BTreeSet::new(),
         }
     }
@@ -63,11 +66,12 @@ fn marker(fields: [u64; 3]) -> Lock {
 }
 
 /// The transaction for which the holder of a lock waits, and since when, if it is such a lock.
-pub(super) fn awaited_by(entry: &LockEntry) -> Option<(Awaited, i64)> {
+pub(super) fn awaited_by(entry: &LockEntry) -> Option<(Awaited, Option<i64>)> {
     let (_, key) = keys::split_database(&entry.lock.key.0);
     let fields = key.strip_prefix(&keys::awaited_transactions()[..])?;
     let (session, fields) = fields.split_first_chunk()?;
     let (number, began) = fields.split_first_chunk()?;
     let awaited = (u64::from_be_bytes(*session), u64::from_be_bytes(*number));
-    Some((awaited, i64::from_be_bytes(*began.first_chunk()?)))
+    let began = i64::from_be_bytes(*began.first_chunk()?);
+    Some((awaited, (began != UNKNOWN_TIME).then_some(began)))
 }

@@ -118,11 +118,7 @@ fn transaction_rows(entries: &[LockEntry]) -> Vec<Row> {
         let holder = seen
             .insert(awaited)
             .then_some((awaited, LockMode::Exclusive, None));
-        let waiter = (
-            (entry.locker.session, entry.locker.scope),
-            LockMode::Share,
-            Some(began),
-        );
+        let waiter = ((entry.locker.session, entry.locker.scope), LockMode::Share, began);
         for ((session, number), mode, began) in holder.into_iter().chain([waiter]) {
             let mut row = vec![Datum::text("virtualxid")];
             row.extend(std::iter::repeat_n(Datum::Null, 4));
@@ -132,7 +128,7 @@ fn transaction_rows(entries: &[LockEntry]) -> Vec<Row> {
                 name(session, number),
                 Datum::Int4(backend_pid(session)),
                 Datum::text(mode_name(mode)),
-                Datum::Bool(began.is_none()),
+                Datum::Bool(mode == LockMode::Exclusive),
                 Datum::Bool(false),
                 began.map_or(Datum::Null, Datum::TimestampTz),
             ]);

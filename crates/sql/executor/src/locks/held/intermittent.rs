@@ -12,6 +12,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::{Grant, KeyRange, Lock, LockEntry, LockerId};
 
 use super::{HeldLocks, Waiting, lock_timeout};
+use crate::Outlasting;
 
 /// The shortest stay in the queue.
 const STAY_MS: u64 = 50;
@@ -43,15 +44,21 @@ impl HeldLocks {
     ) -> SqlResult<Option<Grant>> {
         let (mut full_stay, mut pause) = (STAY_MS, STAY_MS);
         let mut awaited: BTreeSet<LockerId> = BTreeSet::new();
+        let mut listed = Outlasting::new(&*self.store, self.id.session, None);
         loop {
-            // The short stays show the wait in `pg_locks`, and tell which holders are left.
+            // The short stays tell which holders are left.
             let stay = if awaited.is_empty() { full_stay } else { STAY_MS };
             let holders = {
                 let taking = pin!(self.take(locks.clone(), watched.clone(), waiting));
                 let leaving = pin!(self.holders_after(stay));
                 match select(taking, leaving).await {
                     Either::Left((grant, _)) => return grant,
-                    Either::Right((Some(holders), _)) => holders,
+                    Either::Right((Some(holders), _)) => {
+                        // Before it leaves the queue, so that the wait shows without a gap.
+                        let shown = holders.iter().map(|holder| (holder.session, holder.scope));
+                        listed.show(&shown.collect()).await;
+                        holders
+                    }
                     Either::Right((None, taking)) => return taking.await,
                 }
             };

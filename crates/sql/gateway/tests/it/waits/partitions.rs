@@ -409,6 +409,8 @@ async fn under_read_committed_a_concurrent_detachment_waits_for_the_writers_of_t
         "{SETUP}
         a: BEGIN; INSERT INTO p VALUES (4, 0)
         b: {DETACH_3} => waits
+        b waits for a
+        c: SELECT bool_and(pg_blocking_pids($b) = ARRAY[$a]) FROM generate_series(1, 20) i, pg_sleep(0.05 + 0 * i) => t
         a: COMMIT
         b resumes
         a: INSERT INTO p VALUES (3, 0) => error 23514

@@ -44,8 +44,8 @@ impl Outlasting {
         let lock = |(session, number): &Awaited| marker([*session, *number, began.cast_unsigned()]);
         let ended = Vec::from_iter(self.shown.difference(awaited).map(lock));
         if !ended.is_empty() {
-            locker.unlock(ended).await;
             self.shown.retain(|known| awaited.contains(known));
+            locker.unlock(ended).await;
         }
         let request = LockRequest {
             locks: awaited.difference(&self.shown).map(lock).collect(),

@@ -218,10 +218,15 @@ impl Outline<'_> {
     }
 }
 
-/// A corner as seen from a point. Coordinates that count as equal, infinite ones too, give 0.
+/// A corner as seen from a point. Equal coordinates, infinite ones too, give 0. The tolerance
+/// counts for x only at the height of the corner.
 fn offset(corner: Point, point: Point) -> Point {
-    let along = |a: f64, b: f64| if a == b || is_zero(a - b) { 0.0 } else { a - b };
-    Point::new(along(corner.x, point.x), along(corner.y, point.y))
+    let along = |a: f64, b: f64| if a == b { 0.0 } else { a - b };
+    let (x, y) = (along(corner.x, point.x), along(corner.y, point.y));
+    match is_zero(y) {
+        true => Point::new(if is_zero(x) { 0.0 } else { x }, 0.0),
+        false => Point::new(x, y),
+    }
 }
 
 /// Positive if `to` lies counterclockwise of `from`. An infinite factor does not outweigh a 0.

@@ -53,13 +53,21 @@ impl HeldLocks {
                 let leaving = pin!(self.holders_after(stay));
                 match select(taking, leaving).await {
                     Either::Left((grant, _)) => return grant,
-                    Either::Right((Some(holders), _)) => {
+                    Either::Right((Some(holders), taking)) => {
                         // Before it leaves the queue, so that the wait shows without a gap.
                         let shown = holders.iter().map(|holder| (holder.session, holder.scope));
-                        listed.show(&shown.collect()).await;
+                        let shown = shown.collect();
+                        let showing = select(Box::pin(listed.show(&shown)), self.store.sleep(MAX_PAUSE_MS));
+                        if let Either::Left((grant, _)) = select(taking, showing).await {
+                            return grant;
+                        }
                         holders
                     }
-                    Either::Right((None, taking)) => return taking.await,
+                    Either::Right((None, taking)) => {
+                        // The queue shows the rest of the wait.
+                        drop(listed);
+                        return taking.await;
+                    }
                 }
             };
             if awaited.is_empty() {

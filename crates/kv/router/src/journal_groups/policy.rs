@@ -3,10 +3,10 @@
 //! 1. The live nodes are divided into *targets*: as many groups of the cluster's shape as they can
 //!    form without a common node, as similar as possible to the present ones.
 //! 2. A stream that is in no target moves to one. That repairs, grows and empties groups.
-//! 3. Once all are, ranges move from heavy targets to light ones.
+//! 3. Once all are, ranges move from heavy targets to light ones, or trade places with lighter ones.
 //!
-//! It is stable: a target that has a stream is chosen again while its nodes live, and each move of
-//! step 3 lowers the sum of the squared weights.
+//! It is stable: a target that has a stream is chosen again while its nodes live, and each move or
+//! exchange of step 3 lowers the sum of the squared weights.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,8 @@ const MAX_MOVES: usize = 4;
 const MIN_LOAD: u64 = 100;
 /// Loads vary, so a group that is lighter by less than this part counts as equal.
 const TOLERANCE: u64 = 8;
+/// Likewise for an exchange, which takes two moves.
+const EXCHANGE_TOLERANCE: u64 = 4;
 
 type Nodes = BTreeSet<NodeName>;
 
@@ -62,7 +64,7 @@ pub(super) fn plan(map: &RangeMap, survey: &Survey) -> Vec<GroupChange> {
     let total: u64 = ranges().map(|stream| load(&stream)).sum();
     let is_loaded = total >= MIN_LOAD;
     // An idle range counts a little, since it may be the next busy one.
-    let least = total / (4 * map.entries.len().max(1) as u64) + 1;
+    let least = total / (32 * map.entries.len().max(1) as u64) + 1;
     let weight = |stream| (stream, if is_loaded { least + load(&stream) } else { 1 });
     let targets = targets(map, survey).into_iter().map(|nodes| Target {
         nodes,
@@ -83,6 +85,12 @@ pub(super) fn plan(map: &RangeMap, survey: &Survey) -> Vec<GroupChange> {
         plan.replace(&misplaced);
     }
     plan.changes()
+}
+
+/// By how much the sum of the squared weights falls, halved, if a weight crosses a gap. With this
+/// margin, it returns only if the gap changes by two thirds of it.
+fn gain(weight: u64, gap: u64) -> Option<u64> {
+    (weight * 4 <= gap * 3).then(|| weight * (gap - weight))
 }
 
 /// The group that a stream has, or will have after its move.
@@ -224,26 +232,65 @@ impl Plan<'_> {
         {
             self.begin(stream, to);
         }
+        if self.is_loaded && self.moves.is_empty() {
+            for (stream, to) in self.best_exchange().into_iter().flatten() {
+                self.begin(stream, to);
+            }
+        }
     }
 
     /// The move to the lightest target that evens the weights out most.
     fn best_move(&self) -> Option<(StreamId, usize)> {
+        let (to, gaps) = self.gaps(TOLERANCE)?;
+        let moves = gaps.into_iter().flat_map(|(from, gap)| {
+            self.movable(from)
+                .filter_map(move |(stream, weight)| Some((gain(weight, gap)?, stream)))
+        });
+        moves
+            .max_by_key(|(gain, _)| *gain)
+            .map(|(_, stream)| (stream, to))
+    }
+
+    /// Likewise two ranges that trade places, for targets whose ranges are too heavy to move alone.
+    fn best_exchange(&self) -> Option<[(StreamId, usize); 2]> {
+        let (to, gaps) = self.gaps(EXCHANGE_TOLERANCE)?;
+        let exchanges = gaps.into_iter().flat_map(|(from, gap)| {
+            let pairs = self
+                .movable(from)
+                .flat_map(move |heavy| self.movable(to).map(move |light| (heavy, light)));
+            pairs.filter_map(move |((heavy, more), (light, less))| {
+                // Two copies of a log must be worth at least half of the gap.
+                let net = more.checked_sub(less).filter(|net| net * 4 >= gap)?;
+                Some((gain(net, gap)?, [(heavy, to), (light, from)]))
+            })
+        });
+        exchanges.max_by_key(|(gain, _)| *gain).map(|(_, moves)| moves)
+    }
+
+    /// The lightest target, and by how much others exceed it, if that is more than this part of
+    /// their weight. Targets with a silent node are left out.
+    fn gaps(&self, tolerance: u64) -> Option<(usize, Vec<(usize, u64)>)> {
         let targets = self.targets.iter().enumerate();
         let whole = targets.filter(|(_, target)| target.nodes.is_disjoint(&self.survey.silent));
         let (to, lightest) = whole.clone().min_by_key(|(_, target)| target.weight())?;
-        let gaps = whole.filter_map(|(_, target)| {
+        let gaps = whole.filter_map(|(from, target)| {
             let gap = target.weight() - lightest.weight();
-            (!self.is_loaded || gap > target.weight() / TOLERANCE).then_some((target, gap))
+            let least = if self.is_loaded {
+                target.weight() / tolerance
+            } else {
+                0
+            };
+            (gap > least).then_some((from, gap))
         });
-        let ranges = gaps.flat_map(|(target, gap)| target.ranges.iter().map(move |range| (range, gap)));
-        // With this margin, a range returns only if the gap changes by as much as the range weighs.
-        let helpful = ranges.filter(|((stream, weight), gap)| {
-            **weight * 3 <= gap * 2
-                && !self.moves.contains_key(*stream)
-                && self.map.pending_of(**stream).is_none()
-        });
-        let best = helpful.max_by_key(|((_, weight), gap)| **weight * (gap - **weight));
-        best.map(|((stream, _), _)| (*stream, to))
+        Some((to, gaps.collect()))
+    }
+
+    /// The ranges of a target that may move now, with their weights.
+    fn movable(&self, target: usize) -> impl Iterator<Item = (StreamId, u64)> {
+        let ranges = self.targets[target].ranges.iter();
+        ranges
+            .map(|(stream, weight)| (*stream, *weight))
+            .filter(|(stream, _)| !self.moves.contains_key(stream) && self.map.pending_of(*stream).is_none())
     }
 
     /// The moves, the groups that they need, and the removal of those that have become empty.

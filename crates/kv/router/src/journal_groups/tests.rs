@@ -218,6 +218,45 @@ fn busy_ranges_are_spread_and_varying_loads_move_nothing() {
 }
 
 #[test]
+fn ranges_that_are_too_heavy_to_move_alone_trade_places() {
+    let mut cluster = Cluster::new("a1 a2 a3", 4);
+    cluster.join("a4 a5 a6");
+    cluster.settle();
+    let group = |cluster: &Cluster, stream| cluster.map.journal.of(stream).group;
+    let mut streams = [1, 2, 3, 4].map(StreamId);
+    streams.sort_by_key(|stream| group(&cluster, *stream));
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut moved = Vec::new();
+    for _ in 0..50 {
+        let loads = [350, 270, 200, 180].map(|load| load + rng.random_range(0..20));
+        cluster.survey.loads = streams.into_iter().zip(loads).collect();
+        moved.push(cluster.settle());
+    }
+    let [heaviest, .., lightest] = streams.map(|stream| group(&cluster, stream));
+    assert_eq!(heaviest, lightest);
+    assert_eq!((moved[0], moved.iter().sum()), (2, 2), "{moved:?}");
+}
+
+#[test]
+fn idle_ranges_do_not_outweigh_a_busy_one() {
+    let mut cluster = Cluster::new("a1 a2 a3", 16);
+    cluster.join("a4 a5 a6");
+    cluster.settle();
+    let first = |cluster: &Cluster, stream: &StreamId| cluster.map.journal.of(*stream).group.0 == 0;
+    let (own, others): (Vec<_>, Vec<_>) = (1..=16).map(StreamId).partition(|it| first(&cluster, it));
+    let busy = [
+        (own[0], 350),
+        (others[0], 250),
+        (others[1], 220),
+        (others[2], 180),
+    ];
+    cluster.survey.loads = busy.into();
+    cluster.settle();
+    let kept = busy.iter().filter(|(stream, _)| first(&cluster, stream));
+    assert_eq!(kept.map(|(_, load)| load).sum::<u64>(), 530);
+}
+
+#[test]
 fn any_history_settles_in_even_groups_of_the_shape() {
     for seed in 0..200 {
         let rng = &mut StdRng::seed_from_u64(seed);

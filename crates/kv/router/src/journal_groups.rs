@@ -34,6 +34,10 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 /// How often the load is measured.
 const LOAD_INTERVAL: Duration = Duration::from_secs(4);
+/// A record counts once more for so many bytes.
+const BYTES_PER_RECORD: u64 = 256;
+/// Larger records count no more, so that a bulk load moves little.
+const MAX_COUNTED_BYTES: u64 = 4 << 10;
 
 /// Runs until the router stops.
 pub(crate) async fn run(router: &Arc<Router>) -> ! {
@@ -112,14 +116,18 @@ fn publish(router: &Router, map: &RangeMap, nodes: &[NodeStatus]) {
     }
 }
 
-/// The records per second of each range, averaged so that a burst moves nothing. The load that
-/// owners report would not do: it counts votes, which append nothing. The renewals of a
-/// lease, a few each second, count as records.
+/// The records per second of each range, with large ones counted several times, and averaged so that
+/// a burst moves nothing. The load that owners report would not do: it counts votes, which append
+/// nothing. The renewals of a lease, a few each second, count as records.
 #[derive(Default)]
 struct Loads {
     per_stream: BTreeMap<StreamId, u64>,
     /// Where the log of each stream ended at the last measurement.
     ends: BTreeMap<StreamId, u64>,
+    /// The last lsn and the bytes that each journal node then had of each stream.
+    copies: BTreeMap<(String, StreamId), (u64, u64)>,
+    /// The average size of the newest records of each stream.
+    sizes: BTreeMap<StreamId, u64>,
     measured: Option<Instant>,
 }
 
@@ -128,7 +136,29 @@ impl Loads {
         self.measured.is_none_or(|at| at.elapsed() >= LOAD_INTERVAL)
     }
 
+    /// A copy that was trimmed meanwhile shows too little growth, so the largest size counts.
+    fn measure_sizes(&mut self, map: &RangeMap, nodes: &[NodeStatus]) {
+        let (before, mut sizes) = (std::mem::take(&mut self.copies), BTreeMap::new());
+        for node in nodes {
+            for copy in node.services.iter().flat_map(|service| &service.streams) {
+                let key = (node.node.clone(), StreamId(copy.stream));
+                let size = before.get(&key).and_then(|(lsn, bytes)| {
+                    let records = copy.last_lsn.checked_sub(*lsn)?;
+                    copy.bytes.checked_sub(*bytes)?.checked_div(records)
+                });
+                if let Some(size) = size {
+                    let largest = sizes.entry(key.1).or_default();
+                    *largest = size.min(MAX_COUNTED_BYTES).max(*largest);
+                }
+                self.copies.insert(key, (copy.last_lsn, copy.bytes));
+            }
+        }
+        self.sizes.extend(sizes);
+        self.sizes.retain(|stream, _| map.by_stream(*stream).is_some());
+    }
+
     fn add(&mut self, map: &RangeMap, nodes: &[NodeStatus]) {
+        self.measure_sizes(map, nodes);
         let before = std::mem::take(&mut self.ends);
         let services = nodes.iter().flat_map(|node| &node.services);
         let ranges = services.flat_map(|service| &service.ranges);
@@ -142,7 +172,8 @@ impl Loads {
             .map(|at| at.elapsed().as_secs_f64());
         let rate = |stream: &StreamId| {
             let records = self.ends.get(stream)?.checked_sub(*before.get(stream)?)?;
-            Some((records as f64 / seconds?) as u64)
+            let bytes = records * self.sizes.get(stream).copied().unwrap_or_default();
+            Some(((records + bytes / BYTES_PER_RECORD) as f64 / seconds?) as u64)
         };
         let averaged = map.entries.iter().filter_map(|entry| {
             let average = match (self.per_stream.get(&entry.stream), rate(&entry.stream)) {

@@ -20,7 +20,7 @@ const MIN_LOAD: u64 = 100;
 /// Loads vary, so a group that is lighter by less than this part counts as equal.
 const TOLERANCE: u64 = 8;
 /// Likewise for an exchange, which takes two moves.
-const EXCHANGE_TOLERANCE: u64 = 4;
+const EXCHANGE_TOLERANCE: u64 = 5;
 
 type Nodes = BTreeSet<NodeName>;
 
@@ -31,7 +31,8 @@ pub(super) struct Survey {
     pub(super) silent: Nodes,
     /// Those of them that are to be replaced.
     pub(super) dead: Nodes,
-    /// The records per second of the ranges' streams, as far as they are known.
+    /// The records per second of the ranges' streams, as far as they are known. Large ones count
+    /// several times.
     pub(super) loads: BTreeMap<StreamId, u64>,
 }
 

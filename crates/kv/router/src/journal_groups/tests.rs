@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use meridian_rpc::v1::{NodeStatus, OwnedRangeStatus, ServiceStatus};
+use meridian_rpc::v1::{NodeStatus, OwnedRangeStatus, ServiceStatus, StreamStatus};
 use meridian_types::{
     ClusterVersion, DiskId, GroupChange, Key, KeyRange, Member, MemberChange, MemberState, Members, NodeName,
     RangeMap, Role, StreamId,
@@ -329,4 +329,32 @@ async fn a_range_weighs_as_much_as_its_log_grows() {
         tokio::time::advance(LOAD_INTERVAL).await;
     }
     assert_eq!(Vec::from_iter(loads.per_stream.into_values()), [100, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_records_weigh_more_also_while_their_log_is_trimmed() {
+    let (map, mut loads) = (Cluster::new("a1 a2 a3", 1).map, Loads::default());
+    for (lsn, bytes) in [(100, 0), (500, 400 * 768), (900, 0)] {
+        let services = vec![ServiceStatus {
+            ranges: vec![OwnedRangeStatus {
+                stream: 1,
+                committed_lsn: lsn,
+                ..OwnedRangeStatus::default()
+            }],
+            streams: vec![StreamStatus {
+                stream: 1,
+                last_lsn: lsn,
+                bytes,
+                ..StreamStatus::default()
+            }],
+            ..ServiceStatus::default()
+        }];
+        let node = NodeStatus {
+            services,
+            ..NodeStatus::default()
+        };
+        loads.add(&map, &[node]);
+        tokio::time::advance(LOAD_INTERVAL).await;
+    }
+    assert_eq!(Vec::from_iter(loads.per_stream.into_values()), [400]);
 }

@@ -36,7 +36,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LOAD_INTERVAL: Duration = Duration::from_secs(4);
 /// A record counts once more for so many bytes.
 const BYTES_PER_RECORD: u64 = 256;
-/// Larger records count no more, so that a bulk load moves little.
+/// A larger average size counts no more, so that a bulk load moves little.
 const MAX_COUNTED_BYTES: u64 = 4 << 10;
 
 /// Runs until the router stops.
@@ -150,10 +150,17 @@ impl Loads {
                     let largest = sizes.entry(key.1).or_default();
                     *largest = size.min(MAX_COUNTED_BYTES).max(*largest);
                 }
-                self.copies.insert(key, (copy.last_lsn, copy.bytes));
+                // A copy that is catching up grows by old records.
+                if self.ends.get(&key.1).is_none_or(|end| copy.last_lsn >= *end) {
+                    self.copies.insert(key, (copy.last_lsn, copy.bytes));
+                }
             }
         }
-        self.sizes.extend(sizes);
+        for (stream, size) in sizes {
+            // All copies may have been trimmed, so a size falls slowly.
+            let known = self.sizes.entry(stream).or_default();
+            *known = size.max(*known * 7 / 8);
+        }
         self.sizes.retain(|stream, _| map.by_stream(*stream).is_some());
     }
 

@@ -15,7 +15,7 @@ use meridian_types::{GroupChange, GroupId, JournalShape, Member, NodeName, Range
 
 /// Each move copies a stream's log.
 const MAX_MOVES: usize = 4;
-/// With fewer records per second in the whole cluster, all ranges weigh the same.
+/// With a lower sum of [`Survey::loads`], all ranges weigh the same.
 const MIN_LOAD: u64 = 100;
 /// Loads vary, so a group that is lighter by less than this part counts as equal.
 const TOLERANCE: u64 = 8;

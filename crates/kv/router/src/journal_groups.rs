@@ -116,9 +116,9 @@ fn publish(router: &Router, map: &RangeMap, nodes: &[NodeStatus]) {
     }
 }
 
-/// The records per second of each range, with large ones counted several times, and averaged so that
-/// a burst moves nothing. The load that owners report would not do: it counts votes, which append
-/// nothing. The renewals of a lease, a few each second, count as records.
+/// The records per second of each range, with large ones counted several times, and averaged so
+/// that a burst moves nothing. The load that owners report would not do: it counts votes, which
+/// append nothing. The renewals of a lease, a few each second, count as records.
 #[derive(Default)]
 struct Loads {
     per_stream: BTreeMap<StreamId, u64>,

@@ -3,7 +3,7 @@
 //! 1. The live nodes are divided into *targets*: as many groups of the cluster's shape as they can
 //!    form without a common node, as similar as possible to the present ones.
 //! 2. A stream that is in no target moves to one. That repairs, grows and empties groups.
-//! 3. Once all are, ranges move from heavy targets to light ones, or trade places with lighter ones.
+//! 3. Once all are, ranges move from heavy targets to light ones, alone or in an exchange.
 //!
 //! It is stable: a target that has a stream is chosen again while its nodes live, and each move or
 //! exchange of step 3 lowers the sum of the squared weights.

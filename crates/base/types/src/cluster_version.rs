@@ -68,8 +68,10 @@ impl ClusterVersion {
     pub const PINNED_REGIONS: Self = Self(20);
     /// Participants repeat additions, and a home need not be written.
     pub const HARMLESS_SPLITS: Self = Self(20);
+    /// SQL nodes know further kinds of objects, such as vectors, collations and large objects.
+    pub const FURTHER_OBJECTS: Self = Self(21);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::KEY_SETS;
+    pub const SUPPORTED: Self = Self::FURTHER_OBJECTS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -74,6 +74,22 @@ pub enum Feature {
     Partitions,
     /// The parameter `meridian.region` of tables and databases.
     PinnedRegions,
+    /// A partition whose concurrent detach is pending, and further kinds of partition keys.
+    WholePartitions,
+    /// Row filters and column lists of publications.
+    PublicationFilters,
+    /// Large objects.
+    LargeObjects,
+    /// CREATE COLLATION, and indexes in the order of a locale.
+    Collations,
+    /// Databases that are copies of a template, or in SQL_ASCII.
+    DatabaseOptions,
+    /// The types `ltree`, `xml` and `macaddr8`, and further built-in functions in definitions.
+    FurtherTypes,
+    /// The SQL of PostgreSQL 16 to 18 in definitions, and databases of version 18.
+    NewerSql,
+    /// The types and indexes of pgvector.
+    Vectors,
 }
 
 impl Feature {
@@ -108,6 +124,14 @@ impl Feature {
             Self::UndoLayers => ClusterVersion::UNDO_LAYERS,
             Self::Partitions => ClusterVersion::PARTITIONS,
             Self::PinnedRegions => ClusterVersion::PINNED_REGIONS,
+            Self::WholePartitions
+            | Self::PublicationFilters
+            | Self::LargeObjects
+            | Self::Collations
+            | Self::DatabaseOptions
+            | Self::FurtherTypes
+            | Self::NewerSql
+            | Self::Vectors => ClusterVersion::FURTHER_OBJECTS,
         }
     }
 

@@ -13,7 +13,7 @@
 //! To record the verdicts, name the superuser of a PostgreSQL server that trusts its clients and
 //! holds nothing else. The roles and databases that the scripts use are dropped and created:
 //! `RECORD_ACCESS='host=127.0.0.1 user=postgres' cargo test -p meridian-sql-gateway
-//! --test it access::`.
+//! --test sql access::`.
 
 mod acting;
 mod cluster;

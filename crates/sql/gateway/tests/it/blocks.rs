@@ -5,7 +5,7 @@
 //! with a server that trusts the user `postgres`, which gets a schema `blocks`:
 //!
 //! ```text
-//! POSTGRES=127.0.0.1:5432 SCRIPTS=2000 cargo test --test it blocks::live -- --ignored
+//! POSTGRES=127.0.0.1:5432 SCRIPTS=2000 cargo test --test sql blocks::live -- --ignored
 //! ```
 //! With `RECORD=1` and without `SCRIPTS`, this rewrites the file.
 //!

@@ -2,7 +2,7 @@
 //!
 //! To record the results of new records, name a PostgreSQL server. It gets a schema `queries` for
 //! the time of the recording: `RECORD='host=/run/postgresql user=postgres' cargo test --test
-//! it queries::`. `SCRIPT=FILE` runs or records only that script.
+//! sql queries::`. `SCRIPT=FILE` runs or records only that script.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

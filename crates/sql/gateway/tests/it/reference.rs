@@ -10,7 +10,7 @@ use meridian_sql::settings::{Access, Effect, SETTINGS, Setting, ValueType};
 use meridian_sql::types::{BUILT_IN, Category};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/sql-reference.md");
-const COMMAND: &str = "REGENERATE=1 cargo test -p meridian-sql-gateway --test it reference";
+const COMMAND: &str = "REGENERATE=1 cargo test --workspace --test sql reference";
 const WIDTH: usize = 100;
 
 #[test]

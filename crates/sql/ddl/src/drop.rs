@@ -189,6 +189,7 @@ impl Ddl<'_> {
                     table.row_security.policies.retain(|policy| policy.oid != oid);
                 }
             }),
+            Target::Published(table, member) => self.unpublish(table, member),
             Target::Extension(oid) => self.remove_extension(oid),
             // An index that has gone with the one it was to replace, or a query with its view.
             Target::Index(_) | Target::Query(_) => {}

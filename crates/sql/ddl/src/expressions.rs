@@ -8,6 +8,7 @@ use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::dependencies::Target;
 use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_pg_catalog::{expressions, triggers, views};
 use meridian_sql_types::error::state;
@@ -286,6 +287,12 @@ impl Ddl<'_> {
                 }
             }
         }
+        let mut selections = self.before.selections_of(old.oid);
+        if let Some((_, member, _)) = selections.find(|(.., it)| it.used_columns().any(|used| used == id)) {
+            let member = Target::Published(old.oid, member).describe(&self.env());
+            let error = refused("a publication WHERE clause");
+            return Err(error.detail(format!("{member} depends on column \"{name}\"")));
+        }
         let reads_it = |column: &&Column| {
             column
                 .generated
@@ -303,7 +310,7 @@ impl Ddl<'_> {
 }
 
 /// The stored form has more parentheses than the statement, and must not exceed the parser's depth.
-fn stored(definition: &Definition<'_>) -> SqlResult<String> {
+pub(super) fn stored(definition: &Definition<'_>) -> SqlResult<String> {
     let text = definition.stored();
     parse_stored(&text)?;
     Ok(text)

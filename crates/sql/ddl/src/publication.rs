@@ -2,7 +2,9 @@
 //!
 //! The commit writes the version of every table whose events change, so that its writers notice.
 
-use std::collections::BTreeSet;
+mod selection;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_executor::slots::Listing;
@@ -11,8 +13,8 @@ use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, un
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
-    MemberChange, Parameter, PublicationAction, PublicationObject, PublicationStatement, QualifiedName,
-    Relation, Role,
+    MemberChange, Parameter, PublicationAction, PublicationObject, PublicationStatement, PublishedTable,
+    QualifiedName, Relation, Role,
 };
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -92,7 +94,10 @@ impl Ddl<'_> {
             self.lock_options(publication.oid);
         }
         match action {
-            PublicationAction::Options(options) => set_options(publication, options),
+            PublicationAction::Options(options) => {
+                set_options(publication, options)?;
+                self.check_selections(publication, true)
+            }
             PublicationAction::Owner(role) => self.give_publication(publication, role),
             PublicationAction::Rename(new) => {
                 self.check_publication_name(&new.value)?;
@@ -151,11 +156,26 @@ impl Ddl<'_> {
         publication
             .members
             .retain(|(member, _)| catalog.object(*member).is_some());
-        let mut named = BTreeSet::new();
+        publication
+            .selections
+            .retain(|selection| catalog.table(selection.table).is_some());
+        let mut named = BTreeMap::new();
         for object in objects {
             let (oid, name) = self.member_named(object, change != MemberChange::Drop)?;
-            if !named.insert(oid) {
-                continue;
+            match (named.insert(oid, object), object) {
+                (Some(PublicationObject::Table(first)), PublicationObject::Table(second)) => {
+                    selection::refuse_conflict(first, second)?;
+                    continue;
+                }
+                (Some(_), _) => continue,
+                (None, PublicationObject::Table(member)) if change == MemberChange::Drop => {
+                    selection::refuse_in_drop(member)?;
+                }
+                (None, PublicationObject::Table(member)) => {
+                    publication.selections.retain(|known| known.table != oid);
+                    publication.selections.extend(self.selection(oid, member)?);
+                }
+                (None, PublicationObject::Schema(_)) => {}
             }
             self.lock_member(oid);
             let is_table = matches!(object, PublicationObject::Table(_));
@@ -165,7 +185,7 @@ impl Ddl<'_> {
                     publication.members.insert(position, (oid, own));
                 }
                 (MemberChange::Set, Ok(_)) => {}
-                (MemberChange::Drop, Ok(position)) => _ = publication.members.remove(position),
+                (MemberChange::Drop, Ok(_)) => publication.remove(oid),
                 (MemberChange::Add, Ok(_)) => {
                     let kind = if is_table { "relation" } else { "schema" };
                     let what = format!(
@@ -187,9 +207,28 @@ impl Ddl<'_> {
             for (member, _) in &publication.members {
                 self.lock_member(*member);
             }
-            publication.members.retain(|(member, _)| named.contains(member));
+            publication
+                .members
+                .retain(|(member, _)| named.contains_key(member));
+            publication
+                .selections
+                .retain(|selection| named.contains_key(&selection.table));
         }
-        Ok(())
+        publication.selections.sort_by_key(|selection| selection.table);
+        self.check_selections(publication, false)
+    }
+
+    /// Takes a table out of the publication in which it has this membership.
+    pub(super) fn unpublish(&mut self, table: Oid, membership: Oid) {
+        let found = self
+            .catalog
+            .selections_of(table)
+            .find(|(_, member, _)| *member == membership);
+        if let Some(mut publication) = found.map(|(publication, ..)| publication.clone()) {
+            self.lock_members(publication.oid);
+            publication.remove(table);
+            self.put_publication(publication);
+        }
     }
 
     /// The events of a partition depend on the schemas, names and replica identities of its
@@ -240,7 +279,10 @@ impl Ddl<'_> {
     fn member_named(&self, object: &PublicationObject, is_added: bool) -> SqlResult<(Oid, String)> {
         let schema = match object {
             // ONLY leaves out child tables, but not partitions, and there is no inheritance.
-            PublicationObject::Table(Relation { name, only: _ }) => {
+            PublicationObject::Table(PublishedTable {
+                relation: Relation { name, only: _ },
+                ..
+            }) => {
                 let oid = self.relation_named(name)?;
                 if is_added {
                     self.check_publishable(oid, name)?;

@@ -45,7 +45,7 @@ pub(super) use self::parameters::reset as reset_parameters;
 use super::Ddl;
 
 /// PostgreSQL has them in every table, so a dump with such a column would not load there.
-const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "cmin", "xmax", "cmax"];
+pub(super) const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "cmin", "xmax", "cmax"];
 
 impl Ddl<'_> {
     /// A copy of a table's descriptor, with the changes so far.

@@ -33,12 +33,14 @@ mod decode;
 mod encode;
 mod labels;
 mod republish;
+mod selection;
 #[cfg(test)]
 mod tests;
 
 pub use self::decode::{Attribute, Change, Decoder, Relation, Step, Value, size_bytes};
 pub use self::encode::{Published, PublishedColumn, RowEvent, outbox_value, truncate_record};
 pub use self::republish::{Labels, Redescription, Rewriter};
+pub use self::selection::Filtered;
 use crate::catalog::Event;
 
 /// The most bytes of events in a commit itself, and in each staged part. LSNs are computed from it,

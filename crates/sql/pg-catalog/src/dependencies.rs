@@ -73,6 +73,8 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
     scope
         .objects(&env.catalog)
         .flat_map(|object| of_object(env, object))
+        // No table holds the OID of a membership, so the publications list these rows.
+        .filter(|found| !matches!(found.dependent, Target::Published(..)))
         .flat_map(move |found| {
             let rows = match found.kind {
                 Kind::Inherited => partitions::listed(&env.catalog, found),
@@ -128,6 +130,9 @@ fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         Some("pg_type") => named("type", Oid::REGTYPE),
         Some("pg_proc") => named("function", Oid::REGPROCEDURE),
         Some("pg_operator") => named("operator", Oid::REGOPERATOR),
+        Some("pg_publication" | "pg_publication_rel" | "pg_publication_namespace") => {
+            super::publications::describe(env, oid_at(args, 1))
+        }
         Some("pg_authid") => named("role", Oid::REGROLE),
         _ => int_at(args, 2)
             .and_then(|id| Target::at(&env.catalog, (oid_at(args, 0), oid_at(args, 1), id)))
@@ -171,6 +176,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             table.of_type.into_iter().for_each(|ty| found.uses_type(own, ty));
             found.constraints(table);
             found.policies(table);
+            found.selections(table);
             found.partitioning(table);
             table.source_view().iter().for_each(|view| found.view(view));
         }
@@ -394,6 +400,18 @@ impl Collector<'_> {
             self.add(own, Target::Object(table.oid), Kind::Automatic);
             let used = super::policies::dependencies(&self.env.catalog, &self.env.context, table, policy);
             self.uses(own, &used, Kind::Normal);
+        }
+    }
+
+    fn selections(&mut self, table: &Table) {
+        for (_, member, selection) in self.env.catalog.selections_of(table.oid) {
+            for id in selection.used_columns() {
+                self.add(
+                    Target::Published(table.oid, member),
+                    Target::Column(table.oid, id),
+                    Kind::Normal,
+                );
+            }
         }
     }
 

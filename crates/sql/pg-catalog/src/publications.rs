@@ -1,19 +1,25 @@
 //! The publications of logical replication, as subscribers and dumps query them.
 
+use std::collections::BTreeSet;
+
 use meridian_sql_functions::Rows;
-use meridian_sql_ir::catalog::{Catalog, Event, Object, PG_CATALOG, Publication, Table, unknown_publication};
+use meridian_sql_ir::catalog::{
+    Catalog, Event, Object, PG_CATALOG, Publication, Selection, Table, unknown_publication,
+};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-use super::arguments::{oid_at, rows_of, text_at};
-use super::declare::{NULL, relation};
+use super::arguments::{oid_at, rows_of, text_at, text_or_null};
+use super::declare::{List, Value, relation};
 use super::dependencies::{Address, Target};
+use super::expressions;
 use super::roles::owner_oid;
+use super::views::inspector;
 
 pub(super) const PG_PUBLICATION: Oid = Oid(6104);
-const PG_PUBLICATION_REL: Oid = Oid(6106);
+pub(super) const PG_PUBLICATION_REL: Oid = Oid(6106);
 const PG_PUBLICATION_NAMESPACE: Oid = Oid(6237);
 
 pub(super) static RELATIONS: &[Relation] = &[
@@ -34,17 +40,17 @@ pub(super) static RELATIONS: &[Relation] = &[
         PG_CATALOG.pg_publication_namespace = PG_PUBLICATION_NAMESPACE.0;
         |env| for member in members(&env.catalog, PG_PUBLICATION_NAMESPACE);
         oid: oid = member.oid,
-        pnpubid: oid = member.publication,
+        pnpubid: oid = member.publication.oid,
         pnnspid: oid = member.object,
     },
     relation! {
         PG_CATALOG.pg_publication_rel = PG_PUBLICATION_REL.0;
         |env| for member in members(&env.catalog, PG_PUBLICATION_REL);
         oid: oid = member.oid,
-        prpubid: oid = member.publication,
+        prpubid: oid = member.publication.oid,
         prrelid: oid = member.object,
-        prqual: text = NULL,
-        prattrs: int2vector = NULL,
+        prqual: text = condition(env, member.publication.selection(member.object)),
+        prattrs: int2vector = column_list(member.publication.selection(member.object)),
     },
     relation! {
         PG_CATALOG.pg_publication_tables = 12068;
@@ -52,8 +58,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         pubname: name = &publication.name,
         schemaname: name = env.catalog.schema_name(table.schema),
         tablename: name = &table.name,
-        attnames: name_array = column_names(table),
-        rowfilter: text = NULL,
+        attnames: name_array = column_names(table, publication.selection_for(table)),
+        rowfilter: text = condition(env, publication.selection_for(table))
+            .map(|text| expressions::shown(env, Some(table), &text, None, false)),
     },
 ];
 
@@ -77,14 +84,14 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// That a table or schema is a member of a publication.
-struct Member {
+struct Member<'a> {
     oid: Oid,
-    publication: Oid,
+    publication: &'a Publication,
     object: Oid,
 }
 
 /// The members that the system relation `class` lists.
-fn members(catalog: &Catalog, class: Oid) -> Vec<Member> {
+fn members(catalog: &Catalog, class: Oid) -> Vec<Member<'_>> {
     let class_of = |object: &Object| match object {
         Object::Schema(_) => PG_PUBLICATION_NAMESPACE,
         _ => PG_PUBLICATION_REL,
@@ -98,7 +105,7 @@ fn members(catalog: &Catalog, class: Oid) -> Vec<Member> {
             {
                 all.push(Member {
                     oid: *oid,
-                    publication: publication.oid,
+                    publication,
                     object: *object,
                 });
             }
@@ -117,8 +124,32 @@ fn included(catalog: &Catalog) -> Vec<(&Publication, &Table)> {
     all
 }
 
-fn column_names(table: &Table) -> Vec<String> {
-    table.visible().map(|column| column.name.clone()).collect()
+fn column_list(selection: Option<&Selection>) -> Option<Vec<u32>> {
+    Some(selection?.columns.clone()).filter(|ids| !ids.is_empty())
+}
+
+fn column_names(table: &Table, selection: Option<&Selection>) -> Vec<String> {
+    let list = column_list(selection);
+    let sent = table
+        .visible()
+        .filter(|column| list.as_ref().is_none_or(|ids| ids.contains(&column.id)));
+    sent.map(|column| column.name.clone()).collect()
+}
+
+/// A row filter as a stored expression of its table, with the present names of the columns.
+fn condition(env: &Env, selection: Option<&Selection>) -> Option<String> {
+    let Selection { table, filter, .. } = selection?;
+    let filter = filter.as_ref()?;
+    let inputs = filter.input_table(*table);
+    let bound = inspector(&env.catalog, &env.context, &[]).expression_definition(
+        &filter.condition,
+        Some(&inputs),
+        None,
+    );
+    Some(bound.map_or_else(
+        |_| filter.condition.clone(),
+        |(definition, _)| definition.renamed(&env.catalog, &[]),
+    ))
 }
 
 /// The rows of `pg_depend`, from which a parallel restore learns what must exist before a member.
@@ -127,11 +158,29 @@ pub(super) fn dependencies(catalog: &Catalog) -> Vec<(Address, Address, &'static
     for class in [PG_PUBLICATION_REL, PG_PUBLICATION_NAMESPACE] {
         for member in members(catalog, class) {
             let own = (class, member.oid, 0);
-            all.push((own, (PG_PUBLICATION, member.publication, 0), "a"));
+            all.push((own, (PG_PUBLICATION, member.publication.oid, 0), "a"));
             all.push((own, Target::Object(member.object).address(catalog), "a"));
+            let selection = member.publication.selection(member.object);
+            for id in BTreeSet::from_iter(selection.into_iter().flat_map(Selection::used_columns)) {
+                all.push((own, Target::Column(member.object, id).address(catalog), "n"));
+            }
         }
     }
     all
+}
+
+/// What messages call the publication or the membership with this OID.
+pub(super) fn describe(env: &Env, oid: Oid) -> Option<String> {
+    env.catalog.publications().iter().find_map(|publication| {
+        let name = &publication.name;
+        if publication.oid == oid {
+            return Some(format!("publication {name}"));
+        }
+        let (object, _) = publication.members.iter().find(|(_, own)| *own == oid)?;
+        env.catalog.object(*object)?;
+        let object = Target::Object(*object).describe(env);
+        Some(format!("publication of {object} in publication {name}"))
+    })
 }
 
 fn tables(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
@@ -141,7 +190,15 @@ fn tables(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
         .publication(name)
         .ok_or_else(|| unknown_publication(name))?;
     let tables = env.catalog.published_tables(publication).into_iter();
-    let rows = tables.map(|table| vec![Datum::Oid(table.oid), Datum::Null, Datum::Null]);
+    let rows = tables.map(|table| {
+        let selection = publication.selection_for(table);
+        let columns = Value::<List<i16, 21, 0>>::datum(column_list(selection));
+        vec![
+            Datum::Oid(table.oid),
+            columns,
+            text_or_null(condition(env, selection)),
+        ]
+    });
     Ok(rows_of(rows.collect()))
 }
 

@@ -136,6 +136,7 @@ impl<'a> Cascade<'a> {
             | Target::Constraint(..)
             | Target::Trigger(..)
             | Target::Policy(..)
+            | Target::Published(..)
             | Target::Index(_)
             | Target::Query(_)
             | Target::Extension(_) => 0,

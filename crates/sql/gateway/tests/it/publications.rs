@@ -107,6 +107,7 @@ impl Publisher {
             loop {
                 match decoder.step().unwrap() {
                     Step::Change(change) => changes.push(shown(&change)),
+                    Step::Filtered(_) => unreachable!("the tests of filters read a slot"),
                     Step::Read(key) => {
                         let part = self.store.get(Key(key)).await.unwrap();
                         decoder.feed(part).unwrap();

@@ -240,18 +240,25 @@ impl<'a> Side<'a> {
         created.any(|(_, object)| differs(PG_CATALOG, object) || differs(object.schema(), object))
     }
 
-    /// Whether this side has made a table unlogged that the other one has added to a publication.
-    fn has_unlogged_member(&self, other: &Side<'_>) -> bool {
-        let tables = self.stored().filter_map(|(_, new)| new.as_table());
-        tables.filter(|table| table.is_unlogged).any(|table| {
+    /// Whether this side has made a table unlogged that the other one has added to a publication,
+    /// or has changed a column that the other one has put into a row filter or a column list.
+    fn has_unfit_member(&self, other: &Side<'_>) -> bool {
+        let mut tables = self.stored().filter_map(|(_, new)| new.as_table());
+        tables.any(|table| {
             let mut of_table = other
                 .catalog
                 .publications()
                 .iter()
                 .filter(|found| found.has(table.oid));
             of_table.any(|new| {
-                let mut known = self.base.publications().iter();
-                !known.any(|old| old.oid == new.oid && old.has(table.oid))
+                let old = self.base.publications().iter().find(|old| old.oid == new.oid);
+                let is_new =
+                    |selection: &&_| old.and_then(|old| old.selection(table.oid)) != Some(*selection);
+                table.is_unlogged && !old.is_some_and(|old| old.has(table.oid))
+                    || new
+                        .selection(table.oid)
+                        .filter(is_new)
+                        .is_some_and(|it| !it.fits(table))
             })
         })
     }
@@ -315,8 +322,8 @@ pub fn merge_renamed(
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other, combines)
         && !own.lacks_defaults(&other, combines)
-        && !own.has_unlogged_member(&other)
-        && !other.has_unlogged_member(&own)
+        && !own.has_unfit_member(&other)
+        && !other.has_unfit_member(&own)
         && !own.misses_ancestors(&other)
         && !other.misses_ancestors(&own)
         && (aligned.is_none()

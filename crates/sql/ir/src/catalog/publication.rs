@@ -8,7 +8,7 @@ use meridian_sql_types::{Oid, SqlError};
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Catalog, Event, Index, PG_CATALOG, Table};
+use super::{Catalog, Event, Index, PG_CATALOG, Selection, Table};
 
 /// A publication.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -31,6 +31,9 @@ pub struct Publication {
     /// stays until the publication is altered; no other object gets its OID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<(Oid, Oid)>,
+    /// The row filters and column lists of the tables among them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selections: Vec<Selection>,
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
@@ -47,6 +50,7 @@ impl Publication {
             has_all_tables: false,
             is_via_root: false,
             members: Vec::new(),
+            selections: Vec::new(),
             comment: None,
         }
     }
@@ -59,6 +63,12 @@ impl Publication {
     /// Whether a table or schema is a member.
     pub fn has(&self, object: Oid) -> bool {
         self.position(object).is_ok()
+    }
+
+    /// Takes a member out, with its selection.
+    pub fn remove(&mut self, object: Oid) {
+        self.members.retain(|(member, _)| *member != object);
+        self.selections.retain(|selection| selection.table != object);
     }
 
     fn covers(&self, table: &Table) -> bool {
@@ -154,18 +164,19 @@ impl Catalog {
 
     /// The commands that a later catalog begins to publish, and whose earlier rows a writer cannot
     /// send. Without a replica identity it has no records of them. Net changes would replace the
-    /// records that other subscribers need, and a subscriber must compare all their columns.
+    /// records that other subscribers need, and a subscriber must compare all their columns. The
+    /// same goes for the commands that a new row filter or column list forbids.
     pub fn unsendable_commands(&self, later: &Self, table: &Table) -> Vec<Event> {
         let (old, new) = (self.publications_of(table), later.publications_of(table));
-        if table.has_replica_identity()
-            || old.is_empty() && table.columns.iter().all(|column| later.has_order(column.ty.oid))
-        {
-            return Vec::new();
-        }
+        let can_identify = table.has_replica_identity()
+            || old.is_empty() && table.columns.iter().all(|column| later.has_order(column.ty.oid));
         let mut commands = vec![Event::Update, Event::Delete];
         commands.retain(|command| {
-            let includes = |found: &&Publication| found.events.contains(command);
-            new.iter().any(includes) && !old.iter().any(includes)
+            let is_forbidden = |catalog: &Self, all: &[&Publication]| {
+                let mut sending = all.iter().filter(|found| found.events.contains(command));
+                sending.any(|found| !can_identify || catalog.uncovered(found, table).is_some())
+            };
+            is_forbidden(later, &new) && !is_forbidden(self, &old)
         });
         commands
     }
@@ -183,11 +194,19 @@ impl Catalog {
     }
 
     /// For each publication that includes a table: its name, its commands, and what it sends.
-    fn labels_of<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (&'a str, &'a [Event], Oid)> {
+    fn labels_of<'a>(
+        &'a self,
+        table: &'a Table,
+    ) -> impl Iterator<Item = (&'a str, &'a [Event], Oid, Option<&'a Selection>)> {
         self.publications().iter().filter_map(move |found| {
             let highest = self.highest_covered(found, table)?;
             let sent = if found.is_via_root { highest } else { table };
-            Some((found.name.as_str(), &found.events[..], sent.oid))
+            Some((
+                found.name.as_str(),
+                &found.events[..],
+                sent.oid,
+                found.selection_for(sent),
+            ))
         })
     }
 }
@@ -216,7 +235,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_stays_readable() {
-        let stored = r#"{"kind":"schema","oid":11,"name":"pg_catalog","owner":"me","publications":[{"oid":16400,"name":"p","owner":"ann","events":["insert","update"],"members":[[2200,16402],[16390,16401]]},{"oid":16403,"name":"q","owner":"me","events":[],"has_all_tables":true,"is_via_root":true,"comment":"all"}]}"#;
+        let stored = r#"{"kind":"schema","oid":11,"name":"pg_catalog","owner":"me","publications":[{"oid":16400,"name":"p","owner":"ann","events":["insert","update"],"members":[[2200,16402],[16390,16401]]},{"oid":16404,"name":"r","owner":"me","events":[],"members":[[16395,16405]],"selections":[{"table":16395,"columns":[1,2],"filter":{"condition":"/*2*/id > 0","inputs":[]}}]},{"oid":16403,"name":"q","owner":"me","events":[],"has_all_tables":true,"is_via_root":true,"comment":"all"}]}"#;
         let object: Object = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&object).unwrap(), stored);
 

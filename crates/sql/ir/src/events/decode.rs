@@ -8,7 +8,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::labels::Wanted;
+use super::labels::Label;
+use super::selection::{Filter, Filtered};
 use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, PART_BYTES, RESTART_IDENTITY, flag};
 use crate::catalog::{Event, keys};
 
@@ -94,10 +95,12 @@ pub enum Change {
 }
 
 /// What a decoder has next.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     /// A change.
     Change(Change),
+    /// A change about which row filters decide.
+    Filtered(Filtered),
     /// It needs the value of this key of the database, from any snapshot after the commit.
     Read(Bytes),
     /// The transaction has no further change.
@@ -126,8 +129,71 @@ struct Current {
     relation: Arc<Relation>,
     /// The flags of the commands that are wanted for it.
     commands: u8,
-    /// If it stands for one of its partitions: the position of each column in the recorded rows.
+    /// How many columns the recorded rows have.
+    width: usize,
+    /// The position of each of its columns in these rows, unless it has them all in their order.
     order: Option<Vec<usize>>,
+    /// Whether it stands for one of its partitions.
+    is_ancestor: bool,
+    /// For each publication that decides about its rows: the flags of its commands, and its filter.
+    filters: Vec<(u8, Option<Arc<Filter>>)>,
+    /// Whether these publications list different columns.
+    is_ambiguous: bool,
+}
+
+impl Current {
+    /// `None`: the record or its labels are damaged.
+    fn read(mut body: Bytes, publications: &[String]) -> Option<Self> {
+        let own = take_relation(&mut body)?;
+        let mut labels = Label::wanted(body, publications)?;
+        let commands = labels.iter().fold(0, |all, label| all | label.commands);
+        // As in PostgreSQL, only the selections of the highest ancestor count.
+        let depth = labels.iter().map(Label::depth).min();
+        labels.retain(|label| {
+            Some(label.depth()) == depth && (label.commands != 0 || label.ancestor.is_some())
+        });
+        let ancestor = labels.first_mut().and_then(|label| label.ancestor.take());
+        let is_ancestor = ancestor.is_some();
+        let (mut relation, mut order) = match ancestor {
+            Some((_, ancestor)) => own.seen_as(ancestor),
+            None => (own.clone(), Vec::from_iter(0..own.columns.len())),
+        };
+        let lists = Vec::from_iter(labels.iter().map(|label| label.selected.sent_columns(&relation)));
+        if let Some(list) = lists.first() {
+            let columns = relation.columns.into_iter().zip(order).zip(list);
+            (relation.columns, order) = columns
+                .filter_map(|(column, is_sent)| is_sent.then_some(column))
+                .unzip();
+        }
+        let filter = |label: Label| Some((label.commands, label.selected.into_filter(&own)?));
+        Some(Self {
+            relation: Arc::new(relation),
+            commands,
+            width: own.columns.len(),
+            order: Some(order).filter(|order| !order.iter().copied().eq(0..own.columns.len())),
+            is_ancestor,
+            filters: labels.into_iter().map(filter).collect::<Option<_>>()?,
+            is_ambiguous: lists.iter().any(|list| *list != lists[0]),
+        })
+    }
+
+    /// The filters of which a row must pass one. `None`: all rows of the command are sent.
+    fn filters_of(&self, command: Event) -> Option<Vec<Arc<Filter>>> {
+        let sending = self
+            .filters
+            .iter()
+            .filter(|(commands, _)| commands & flag(command) != 0);
+        let filters: Vec<_> = sending.map(|(_, filter)| filter.clone()).collect::<Option<_>>()?;
+        (!filters.is_empty()).then_some(filters)
+    }
+
+    /// The values of a recorded row that are sent.
+    fn sent(&self, row: Vec<Value>) -> Vec<Value> {
+        match &self.order {
+            Some(order) => order.iter().map(|at| row[*at].clone()).collect(),
+            None => row,
+        }
+    }
 }
 
 /// The size of the events of a transaction with this value in the outbox, with its staged parts.
@@ -142,6 +208,13 @@ fn damaged() -> SqlError {
         "the row events of a transaction are damaged",
     )
     .hint("Create the replication slot again, and repeat the initial copy of the tables.")
+}
+
+fn different_lists(Relation { schema, name, .. }: &Relation) -> SqlError {
+    SqlError::no_feature(format!(
+        "cannot use different column lists for table \"{schema}.{name}\" in different publications"
+    ))
+    .hint("Read only one of these publications with this slot.")
 }
 
 pub(super) fn take(bytes: &mut Bytes) -> Option<Bytes> {
@@ -187,9 +260,9 @@ pub(super) fn take_relation(body: &mut Bytes) -> Option<Relation> {
     Some(relation)
 }
 
-fn take_row(bytes: &mut Bytes, Current { relation, order, .. }: &Current) -> Option<Vec<Value>> {
-    let mut row = Vec::with_capacity(relation.columns.len());
-    for _ in &relation.columns {
+fn take_row(bytes: &mut Bytes, width: usize) -> Option<Vec<Value>> {
+    let mut row = Vec::with_capacity(width);
+    for _ in 0..width {
         row.push(match bytes.try_get_u8().ok()? {
             b'n' => Value::Null,
             b'u' => Value::Unchanged,
@@ -197,10 +270,7 @@ fn take_row(bytes: &mut Bytes, Current { relation, order, .. }: &Current) -> Opt
             _ => return None,
         });
     }
-    match order {
-        Some(order) => order.iter().map(|at| row.get(*at).cloned()).collect(),
-        None => Some(row),
-    }
+    Some(row)
 }
 
 impl Decoder {
@@ -236,8 +306,12 @@ impl Decoder {
     pub fn step(&mut self) -> SqlResult<Step> {
         loop {
             if let Some(record) = self.next_record() {
-                if let Some(change) = self.decode(record).ok_or_else(damaged)? {
-                    return Ok(Step::Change(change));
+                let step = self.decode(record).ok_or_else(damaged)?;
+                if let Some(current) = self.current.as_ref().filter(|current| current.is_ambiguous) {
+                    return Err(different_lists(&current.relation));
+                }
+                if let Some(step) = step {
+                    return Ok(step);
                 }
             } else if !self.parts.is_empty() {
                 return Ok(Step::Read(keys::staged_events(self.number, self.parts.start)));
@@ -277,14 +351,14 @@ impl Decoder {
     }
 
     /// The wanted change in a record, if it has one. `None`: it is damaged.
-    fn decode(&mut self, mut record: Bytes) -> Option<Option<Change>> {
+    fn decode(&mut self, mut record: Bytes) -> Option<Option<Step>> {
         let letter = record.try_get_u8().ok()?;
         let command = match letter {
             b'R' => {
-                self.current = Some(self.relation(record)?);
+                self.current = Some(Current::read(record, &self.publications)?);
                 return Some(None);
             }
-            b'T' => return self.truncate(record),
+            b'T' => return Some(self.truncate(record)?.map(Step::Change)),
             b'I' => Event::Insert,
             b'U' | b'K' | b'd' | b'i' => Event::Update,
             b'D' => Event::Delete,
@@ -294,39 +368,40 @@ impl Decoder {
         if current.commands & flag(command) == 0 {
             return Some(None);
         }
-        let (relation, row) = (current.relation.clone(), take_row(&mut record, current)?);
-        let change = match letter {
-            b'I' | b'i' => Change::Insert { relation, new: row },
-            b'D' | b'd' => Change::Delete { relation, old: row },
-            b'U' => Change::Update {
+        let first = take_row(&mut record, current.width)?;
+        let second = if letter == b'K' {
+            Some(take_row(&mut record, current.width)?)
+        } else {
+            None
+        };
+        let judged = current
+            .filters_of(command)
+            .map(|filters| (filters, [&first].into_iter().chain(&second).cloned().collect()));
+        let relation = current.relation.clone();
+        let row = current.sent(first);
+        let change = match (letter, second) {
+            (b'I' | b'i', _) => Change::Insert { relation, new: row },
+            (b'D' | b'd', _) => Change::Delete { relation, old: row },
+            (_, None) => Change::Update {
                 relation,
                 old: None,
                 new: row,
             },
-            _ => Change::Update {
-                old: Some(row),
-                new: take_row(&mut record, current)?,
+            (_, Some(new)) => Change::Update {
                 relation,
+                old: Some(row),
+                new: current.sent(new),
             },
         };
-        record.is_empty().then_some(Some(change))
-    }
-
-    fn relation(&self, mut body: Bytes) -> Option<Current> {
-        let own = take_relation(&mut body)?;
-        let Wanted { commands, ancestor } = Wanted::of(body, &self.publications)?;
-        let (relation, order) = match ancestor {
-            Some((_, ancestor)) => {
-                let (relation, order) = own.seen_as(ancestor);
-                (relation, Some(order))
-            }
-            None => (own, None),
+        let step = match judged {
+            Some((filters, rows)) => Step::Filtered(Filtered {
+                change,
+                filters,
+                rows,
+            }),
+            None => Step::Change(change),
         };
-        Some(Current {
-            relation: Arc::new(relation),
-            commands,
-            order,
-        })
+        record.is_empty().then_some(Some(step))
     }
 
     fn truncate(&self, mut body: Bytes) -> Option<Option<Change>> {
@@ -334,9 +409,9 @@ impl Decoder {
         while !body.is_empty() {
             let mut record = take(&mut body)?;
             record.try_get_u8().ok().filter(|letter| *letter == b'R')?;
-            let table = self.relation(record)?;
+            let table = Current::read(record, &self.publications)?;
             // Sent as its ancestor, a partition would empty the others too.
-            if table.commands & flag(Event::Truncate) != 0 && table.order.is_none() {
+            if table.commands & flag(Event::Truncate) != 0 && !table.is_ancestor {
                 relations.push(table.relation);
             }
         }

@@ -7,7 +7,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
 use super::labels::{commands_of, label};
 use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, RESTART_IDENTITY, Redescription, flag};
-use crate::catalog::{Catalog, Column, Event, FIRST_OID, Publication, Table};
+use crate::catalog::{Catalog, Column, Event, FIRST_OID, Publication, Table, Uncovered};
 use crate::expr::{Env, Expr};
 
 /// What the writers of a published table record.
@@ -16,6 +16,8 @@ pub struct Published {
     /// The flags of the commands that any of its publications includes.
     commands: u8,
     has_identity: bool,
+    /// The flags of the commands that a row filter or a column list forbids, each with the cause.
+    uncovered: Vec<(u8, Uncovered)>,
     /// REPLICA IDENTITY FULL.
     is_full: bool,
     /// The record that must precede its rows.
@@ -184,17 +186,24 @@ impl Published {
             return Ok(None);
         }
         let (mut out, mut commands) = (Vec::new(), 0);
+        let mut uncovered = Vec::new();
         let start = begin_record(b'R', &mut out);
         let columns = describe(catalog, table, &mut out)?;
         for publication in publications {
             put_name(&publication.name, &mut out);
             out.put_slice(&label(catalog, publication, Some(table))?);
             commands |= commands_of(publication);
+            uncovered.extend(
+                catalog
+                    .uncovered(publication, table)
+                    .map(|cause| (commands_of(publication), cause)),
+            );
         }
         end_record(start, &mut out)?;
         Ok(Some(Self {
             commands,
             has_identity: table.has_replica_identity(),
+            uncovered,
             is_full: table.replica_identity == Some('f'),
             description: out.into(),
             columns,
@@ -214,11 +223,17 @@ impl Published {
     /// Refuses a command whose rows a subscriber could not find.
     pub fn require_identity(&self, table: &Table, command: Event) -> SqlResult<()> {
         let (verb, noun, doing) = match command {
-            _ if self.has_identity || !self.includes(command) => return Ok(()),
             Event::Insert | Event::Truncate => return Ok(()),
             Event::Update => ("update", "updates", "updating"),
             Event::Delete => ("delete from", "deletes", "deleting from"),
         };
+        let mut uncovered = self.uncovered.iter();
+        if let Some((_, cause)) = uncovered.find(|(commands, _)| commands & flag(command) != 0) {
+            return Err(cause.error(verb, table));
+        }
+        if self.has_identity || !self.includes(command) {
+            return Ok(());
+        }
         let what = format!(
             "cannot {verb} table \"{}\" because it does not have a replica identity and publishes {noun}",
             table.name

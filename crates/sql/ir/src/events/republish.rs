@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::decode::{take, take_relation};
-use super::labels::{label, take_label};
+use super::labels::{Label, label, take_label};
 use crate::catalog::{Catalog, Publication};
 
 /// The publications of a table that others have changed, and whether each still includes it.
@@ -30,7 +31,10 @@ impl Labels {
     fn encoded(&self, catalog: &Catalog, table: Oid) -> SqlResult<BTreeMap<String, Bytes>> {
         let mut labels = BTreeMap::new();
         for (name, has_table) in &self.0 {
-            let encoded = match catalog.publication(name).filter(|_| *has_table) {
+            // The selection of a dropped table cannot be described, so it gets none of its rows.
+            let is_known =
+                |found: &&Publication| catalog.table(table).is_some() || found.selection(table).is_none();
+            let encoded = match catalog.publication(name).filter(|_| *has_table).filter(is_known) {
                 Some(publication) => label(catalog, publication, catalog.table(table))?,
                 None => Bytes::from_static(&[0]),
             };
@@ -73,6 +77,8 @@ pub struct Rewriter {
     buffer: BytesMut,
     /// The table of the next rows, and for each of their columns whether it remains.
     current: Option<(Oid, Vec<bool>)>,
+    /// A new label names a column that its record lacks, or has under another name.
+    has_unfit_label: bool,
 }
 
 impl Rewriter {
@@ -108,6 +114,10 @@ impl Rewriter {
             let record = self.buffer.split_to(4 + length as usize);
             self.rewrite(&record, &mut out)
                 .ok_or_else(|| SqlError::internal("a row event does not fit its table"))?;
+        }
+        if self.has_unfit_label {
+            let detail = "Another transaction has changed a row filter or a column list of a publication.";
+            return Err(Refusal::Outdated.error().detail(detail));
         }
         Ok(out)
     }
@@ -149,8 +159,8 @@ impl Rewriter {
     }
 
     /// Appends an `R` record, given without its length, with the present publications.
-    fn relabel(&self, record: &[u8], out: &mut Vec<u8>) -> Option<()> {
-        let (oid, _, mut old) = split_description(record)?;
+    fn relabel(&mut self, record: &[u8], out: &mut Vec<u8>) -> Option<()> {
+        let (oid, names, mut old) = split_description(record)?;
         let Some(mut labels) = self.labels.get(&oid).cloned() else {
             return put_record(record, out);
         };
@@ -160,6 +170,7 @@ impl Rewriter {
             labels.entry(name).or_insert(label);
         }
         for (name, label) in labels {
+            self.has_unfit_label |= !Label::read(label.clone())?.selected.fits(&names);
             new.put_slice(name.as_bytes());
             new.put_u8(0);
             new.put_slice(&label);

@@ -95,6 +95,7 @@ fn decoded(records: &[u8], part_bytes: usize, publication: &str) -> SqlResult<Ve
     loop {
         match decoder.step()? {
             Step::Change(change) => changes.push(shown(&change)),
+            Step::Filtered(_) => unreachable!("no publication here has a filter"),
             Step::Read(key) => {
                 let (number, part) = parts.next().unwrap();
                 assert_eq!(key, keys::staged_events(NUMBER, number));

@@ -42,9 +42,24 @@ pub enum MemberChange {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum PublicationObject {
-    Table(Relation),
+    Table(PublishedTable),
     /// `TABLES IN SCHEMA`. `None`: `CURRENT_SCHEMA`.
     Schema(Option<Ident>),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct PublishedTable {
+    pub relation: Relation,
+    /// Empty without a column list.
+    pub columns: Vec<Ident>,
+    pub filter: Option<Box<Expr>>,
+}
+
+impl PublishedTable {
+    /// Whether it has a row filter or a column list.
+    pub fn is_selective(&self) -> bool {
+        self.filter.is_some() || !self.columns.is_empty()
+    }
 }
 
 impl PublicationStatement {

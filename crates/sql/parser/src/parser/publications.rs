@@ -85,17 +85,13 @@ impl Parser<'_> {
         }
     }
 
-    fn published_table(&mut self) -> SqlResult<Relation> {
-        let table = self.relation()?;
-        if !self.optional_tuple(Self::name)?.is_empty() {
-            self.unsupported = Some("a column list in a publication");
-        }
-        if self
-            .after("where", |parser| parser.enclosed(Self::expr))?
-            .is_some()
-        {
-            self.unsupported = Some("a row filter in a publication");
-        }
-        Ok(table)
+    fn published_table(&mut self) -> SqlResult<PublishedTable> {
+        Ok(PublishedTable {
+            relation: self.relation()?,
+            columns: self.optional_tuple(Self::name)?,
+            filter: self
+                .after("where", |parser| parser.enclosed(Self::expr))?
+                .map(Box::new),
+        })
     }
 }

@@ -43,6 +43,7 @@ pub fn inherited_from(catalog: &Catalog, part: Target) -> Option<Target> {
         Target::Object(_)
         | Target::Default(..)
         | Target::Policy(..)
+        | Target::Published(..)
         | Target::Query(_)
         | Target::Extension(_) => return None,
     })

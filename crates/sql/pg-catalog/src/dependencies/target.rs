@@ -40,6 +40,8 @@ pub enum Target {
     Trigger(Oid, Oid),
     /// A table, and its policy.
     Policy(Oid, Oid),
+    /// A table, and its membership in a publication that has a row filter or a column list.
+    Published(Oid, Oid),
     /// The query of a view.
     Query(Oid),
     /// An extension.
@@ -88,6 +90,7 @@ impl Target {
             | Self::Constraint(oid, _)
             | Self::Trigger(oid, _)
             | Self::Policy(oid, _)
+            | Self::Published(oid, _)
             | Self::Query(oid) => Some(oid),
             Self::Index(oid) => catalog.index(oid).map(|(table, _)| table.oid),
             Self::Extension(_) => None,
@@ -104,6 +107,7 @@ impl Target {
             | Self::Constraint(_, oid)
             | Self::Trigger(_, oid)
             | Self::Policy(_, oid)
+            | Self::Published(_, oid)
             | Self::Query(oid)
             | Self::Extension(oid) => (oid, 0),
         }
@@ -127,6 +131,7 @@ impl Target {
             Self::Constraint(_, oid) => (PG_CONSTRAINT, oid, 0),
             Self::Trigger(_, oid) => (PG_TRIGGER, oid, 0),
             Self::Policy(_, oid) => (PG_POLICY, oid, 0),
+            Self::Published(_, oid) => (crate::publications::PG_PUBLICATION_REL, oid, 0),
             Self::Query(oid) => (PG_REWRITE, oid, 0),
             Self::Extension(oid) => (PG_EXTENSION, oid, 0),
         }
@@ -218,6 +223,7 @@ impl Target {
                 let name = policies::find(&env.catalog, oid).map_or("", |(_, policy)| &policy.name);
                 format!("policy {name} on {}", whole(table))
             }
+            Self::Published(_, oid) => crate::publications::describe(env, oid).unwrap_or_default(),
             Self::Query(oid) => format!("rule _RETURN on {}", whole(oid)),
             Self::Extension(oid) => {
                 let found = extensions::find(&env.catalog, oid);

@@ -9,12 +9,13 @@ use futures::{FutureExt, StreamExt};
 use meridian_sql_executor::slots::{ActiveSlot, Commit, Trail, WalReader, may_replicate, present};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::events::{Decoder, Step};
-use meridian_sql_ir::store::Store;
+use meridian_sql_ir::store::{Store, pace};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Replication, Wal};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
 
+use super::filters::Filters;
 use super::options::Output;
 use super::pgoutput::Encoder;
 
@@ -47,6 +48,7 @@ pub struct Sender {
     commit: Option<Commit>,
     /// The events that are being read, and where they start.
     decoding: Option<(u64, Decoder)>,
+    filters: Filters,
     encoder: Encoder,
 }
 
@@ -72,6 +74,7 @@ impl Sender {
         let trail = Mutex::new(Trail::new(restart));
         Ok(Self {
             reader: WalReader::following(&*store, restart),
+            filters: Filters::new(catalog.clone()),
             encoder: Encoder::new(context.client_encoding, output.is_binary.then_some(catalog)),
             progress: Arc::new(Progress { active, trail }),
             passed: restart.position(),
@@ -128,25 +131,33 @@ impl Sender {
                 }
                 continue;
             };
-            let step = decoder.step()?;
-            match step {
-                Step::Change(change) => {
-                    let mut position = *start + decoder.offset();
-                    // Until positions are counted, commits can overlap. A consumer that has its
-                    // position from an earlier one would skip this one's changes up to here.
-                    if position == self.from && position <= self.passed {
-                        position -= 1;
-                    }
-                    self.encoder.change(commit, position, &change)?;
-                }
+            let change = match decoder.step()? {
+                Step::Change(change) => Some(change),
+                Step::Filtered(change) => change.decide(|filter, row| self.filters.passes(filter, row))?,
                 Step::Read(key) => {
                     let (txn, _) = present(&*self.store).await?;
                     let part = txn.get(vec![key], false).await?.pop().flatten();
                     txn.rollback().await;
                     decoder.feed(part)?;
+                    continue;
                 }
-                Step::End => self.decoding = None,
+                Step::End => {
+                    self.decoding = None;
+                    continue;
+                }
+            };
+            let Some(change) = change else {
+                // A filter can refuse all rows of a large transaction.
+                pace(1).await;
+                continue;
+            };
+            let mut position = *start + decoder.offset();
+            // Until positions are counted, commits can overlap. A consumer that has its position
+            // from an earlier one would skip this one's changes up to here.
+            if position == self.from && position <= self.passed {
+                position -= 1;
             }
+            self.encoder.change(commit, position, &change)?;
         }
     }
 

@@ -30,6 +30,32 @@ async fn a_publication_passes_a_writer_and_gets_all_its_rows() {
 }
 
 #[tokio::test]
+async fn a_row_filter_passes_a_writer_and_judges_its_earlier_rows() {
+    for earlier in ["CREATE PUBLICATION other", "CREATE PUBLICATION other FOR TABLE t"] {
+        let script = format!(
+            "
+            b: {earlier}
+            b: {CREATE_SLOT} => s
+            a: {NO_REPLAY}; INSERT INTO t VALUES (5), (6)
+            b: CREATE PUBLICATION p FOR TABLE t (id) WHERE (id > 5)
+            a: COMMIT
+            b: {COUNT_INSERTS} => 1"
+        );
+        Sessions::read_committed().await.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_row_filter_is_not_merged_with_the_drop_of_its_column() {
+    let script = "
+        a: CREATE TABLE item (id int PRIMARY KEY, n int)
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE PUBLICATION p FOR TABLE item WHERE (n > 5)
+        b: ALTER TABLE item DROP n
+        a: COMMIT => error 40001";
+    Sessions::by_default().await.run(script).await;
+}
+
+#[tokio::test]
 async fn a_writer_with_a_token_passes_a_publication() {
     for mut sessions in [Sessions::by_default().await, Sessions::read_committed().await] {
         let script = format!("b: {CREATE_SLOT} => s\na: BEGIN; INSERT INTO t VALUES (5)");

@@ -1,4 +1,4 @@
-//! `pg_logical_slot_peek_binary_changes` and its sibling `get`, for consumers that poll with SQL.
+//! `pg_logical_slot_peek_binary_changes` and its siblings, for consumers that poll with SQL.
 
 use meridian_sql_executor::slots::{PLUGIN, require_slot_user};
 use meridian_sql_ir::expr::{Env, Row};
@@ -11,27 +11,57 @@ use super::options::Output;
 use super::pgoutput::read_begin;
 use super::sender::Sender;
 
-/// The functions, for the registry.
-pub fn slot_functions() -> [Descriptor; 2] {
-    let declare = |name: &'static str, call: WaitingSetCall| {
-        let args = &[Oid::NAME, Oid::PG_LSN, Oid::INT4, Oid::TEXT];
-        Descriptor::new(name, args, Oid::RECORD, Implementation::WaitingSet(call))
-            .returning(&[("lsn", Oid::PG_LSN), ("xid", Oid::XID), ("data", Oid::BYTEA)])
-            .variadic()
-            .with_nulls()
-            .volatile()
+const TEXTS: Oid = Oid(1009);
+
+/// The functions, for the registry. Each has an overload for options that come as an array.
+pub fn slot_functions() -> impl Iterator<Item = Descriptor> {
+    const BINARY: &[(&str, Oid)] = &[("lsn", Oid::PG_LSN), ("xid", Oid::XID), ("data", Oid::BYTEA)];
+    const TEXT: &[(&str, Oid)] = &[("lsn", Oid::PG_LSN), ("xid", Oid::XID), ("data", Oid::TEXT)];
+    let declare = |name: &'static str, columns: &'static [(&'static str, Oid)], call: WaitingSetCall| {
+        let with = |args: &'static [Oid]| {
+            Descriptor::new(name, args, Oid::RECORD, Implementation::WaitingSet(call))
+                .named(&["slot_name", "upto_lsn", "upto_nchanges", "options"])
+                .returning(columns)
+                .with_nulls()
+                .volatile()
+        };
+        [
+            with(&[Oid::NAME, Oid::PG_LSN, Oid::INT4, Oid::TEXT]).variadic(),
+            with(&[Oid::NAME, Oid::PG_LSN, Oid::INT4, TEXTS]).defaults(&["{}"]),
+        ]
     };
-    [
-        declare("pg_logical_slot_peek_binary_changes", |run, env, args| {
+    let all = [
+        declare("pg_logical_slot_peek_binary_changes", BINARY, |run, env, args| {
             Box::pin(changes(run, env, args, false))
         }),
-        declare("pg_logical_slot_get_binary_changes", |run, env, args| {
+        declare("pg_logical_slot_get_binary_changes", BINARY, |run, env, args| {
             Box::pin(changes(run, env, args, true))
         }),
-    ]
+        declare("pg_logical_slot_peek_changes", TEXT, |_, env, _| {
+            Box::pin(refuse_text(env, "peek"))
+        }),
+        declare("pg_logical_slot_get_changes", TEXT, |_, env, _| {
+            Box::pin(refuse_text(env, "get"))
+        }),
+    ];
+    all.into_iter().flatten()
+}
+
+/// The only plugin has no textual output.
+async fn refuse_text(env: &Env, verb: &str) -> SqlResult<Vec<Row>> {
+    require_slot_user(&env.context)?;
+    let what = format!(
+        "logical decoding output plugin \"{PLUGIN}\" produces binary output, but function \
+         \"pg_logical_slot_{verb}_changes(name,pg_lsn,integer,text[])\" expects textual data"
+    );
+    Err(SqlError::no_feature(what).hint(format!("Use pg_logical_slot_{verb}_binary_changes.")))
 }
 
 fn options(args: &[Datum]) -> SqlResult<Options> {
+    let args = match args {
+        [Datum::Array(array)] => &array.values[..],
+        _ => args,
+    };
     let option = |pair: &[Datum]| match pair {
         [name, value] => Some((name.as_text()?.to_owned(), Some(value.as_text()?.to_owned()))),
         _ => None,

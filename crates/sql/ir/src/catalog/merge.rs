@@ -14,7 +14,8 @@
 //! - ours has changed all objects of a group, to which theirs adds one;
 //! - ours has created an object with outdated default privileges, as `lacks_defaults` decides;
 //! - one of them changes a partition, and the other the bounds or constraints above it;
-//! - one of them makes a table unlogged, which the other adds to a publication.
+//! - one of them makes a table unlogged, which the other adds to a publication;
+//! - one of them changes a row filter or a column list, and the other what it relies on.
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
@@ -240,6 +241,19 @@ impl<'a> Side<'a> {
         created.any(|(_, object)| differs(PG_CATALOG, object) || differs(object.schema(), object))
     }
 
+    /// Whether this side has changed the row filters or column lists of a publication, and the
+    /// other one the members or the option that could void them.
+    fn has_voided_selection(&self, other: &Side<'_>) -> bool {
+        self.base.publications().iter().any(|old| {
+            let mut own = self.catalog.publications().iter();
+            let mut others = other.catalog.publications().iter();
+            own.any(|new| new.oid == old.oid && new.selections != old.selections)
+                && others.any(|new| {
+                    new.oid == old.oid && (new.members != old.members || new.is_via_root != old.is_via_root)
+                })
+        })
+    }
+
     /// Whether this side has made a table unlogged that the other one has added to a publication,
     /// or has changed a column that the other one has put into a row filter or a column list.
     fn has_unfit_member(&self, other: &Side<'_>) -> bool {
@@ -324,6 +338,8 @@ pub fn merge_renamed(
         && !own.lacks_defaults(&other, combines)
         && !own.has_unfit_member(&other)
         && !other.has_unfit_member(&own)
+        && !own.has_voided_selection(&other)
+        && !other.has_voided_selection(&own)
         && !own.misses_ancestors(&other)
         && !other.misses_ancestors(&own)
         && (aligned.is_none()

@@ -20,6 +20,8 @@ pub struct Published {
     uncovered: Vec<(u8, Uncovered)>,
     /// REPLICA IDENTITY FULL.
     is_full: bool,
+    /// Whether a publication has a row filter for it.
+    is_filtered: bool,
     /// The record that must precede its rows.
     pub description: Bytes,
     /// Its columns, without hidden and generated ones.
@@ -50,7 +52,8 @@ pub enum RowEvent<'a> {
         old: &'a [Datum],
         /// The new one.
         new: &'a [Datum],
-        /// The positions of the large values that it keeps. The rows may have placeholders there.
+        /// The positions of the large values that it keeps. Unless it changes the replica identity,
+        /// the rows may have placeholders there.
         unchanged: &'a [usize],
     },
     /// With the old row.
@@ -186,13 +189,17 @@ impl Published {
             return Ok(None);
         }
         let (mut out, mut commands) = (Vec::new(), 0);
-        let mut uncovered = Vec::new();
+        let (mut uncovered, mut is_filtered) = (Vec::new(), false);
         let start = begin_record(b'R', &mut out);
         let columns = describe(catalog, table, &mut out)?;
         for publication in publications {
             put_name(&publication.name, &mut out);
             out.put_slice(&label(catalog, publication, Some(table))?);
             commands |= commands_of(publication);
+            let selection = catalog
+                .published_as(publication, table)
+                .and_then(|sent| publication.selection_for(sent));
+            is_filtered |= selection.is_some_and(|selection| selection.filter.is_some());
             uncovered.extend(
                 catalog
                     .uncovered(publication, table)
@@ -205,6 +212,7 @@ impl Published {
             has_identity: table.has_replica_identity(),
             uncovered,
             is_full: table.replica_identity == Some('f'),
+            is_filtered,
             description: out.into(),
             columns,
         }))
@@ -255,7 +263,11 @@ impl Published {
         match event {
             RowEvent::Insert(new) | RowEvent::Reinsert(new) => self.put_row(new, &[], env, out)?,
             RowEvent::Delete(old) | RowEvent::Vacate(old) => self.put_identity(old, env, out)?,
-            RowEvent::Update { old, new, unchanged } => {
+            RowEvent::Update {
+                old,
+                new,
+                mut unchanged,
+            } => {
                 self.put_identity(old, env, out)?;
                 if !self.is_full {
                     let mut identity = Vec::new();
@@ -263,6 +275,9 @@ impl Published {
                     if out[start + 1..] == identity[..] {
                         out.truncate(start);
                         out.put_u8(b'U');
+                    } else if self.is_filtered {
+                        // The row may enter a filter, and its insert needs all values.
+                        unchanged = &[];
                     }
                 }
                 self.put_row(new, unchanged, env, out)?;

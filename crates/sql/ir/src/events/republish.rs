@@ -9,6 +9,7 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::decode::{take, take_relation};
+use super::encode::describe;
 use super::labels::{Label, label, take_label};
 use crate::catalog::{Catalog, Publication};
 
@@ -52,6 +53,32 @@ fn split_description(record: &[u8]) -> Option<(Oid, Vec<String>, Bytes)> {
     Some((relation.oid, names.collect(), rest))
 }
 
+/// The names of the columns that a new record of a table would have.
+fn present_columns(catalog: &Catalog, table: Oid) -> SqlResult<Vec<String>> {
+    let Some(table) = catalog.table(table) else {
+        return Ok(Vec::new());
+    };
+    let columns = describe(catalog, table, &mut Vec::new())?.into_iter();
+    Ok(columns
+        .map(|it| table.columns[it.position].name.clone())
+        .collect())
+}
+
+/// Whether some rows leave out an unchanged value. `None`: they are damaged.
+fn omits_value(mut rows: &[u8]) -> Option<bool> {
+    while let Ok(kind) = rows.try_get_u8() {
+        match kind {
+            b'u' => return Some(true),
+            b't' => {
+                let length = rows.try_get_u32().ok()? as usize;
+                rows = rows.get(length..)?;
+            }
+            _ => {}
+        }
+    }
+    Some(false)
+}
+
 fn put_record(record: &[u8], out: &mut Vec<u8>) -> Option<()> {
     out.put_u32(u32::try_from(record.len()).ok()?);
     out.put_slice(record);
@@ -71,13 +98,16 @@ pub struct Redescription {
 #[derive(Default)]
 pub struct Rewriter {
     tables: BTreeMap<Oid, Redescription>,
-    labels: BTreeMap<Oid, BTreeMap<String, Bytes>>,
+    /// The new labels of each table, and the columns to which they refer.
+    labels: BTreeMap<Oid, (BTreeMap<String, Bytes>, Vec<String>)>,
     omitted: BTreeSet<Oid>,
     /// Begins with a record.
     buffer: BytesMut,
     /// The table of the next rows, and for each of their columns whether it remains.
     current: Option<(Oid, Vec<bool>)>,
-    /// A new label names a column that its record lacks, or has under another name.
+    /// Whether the table of the next rows has got a label with a row filter.
+    has_new_filter: bool,
+    /// A new label needs a column or a value that a record lacks, or has under another name.
     has_unfit_label: bool,
 }
 
@@ -89,9 +119,12 @@ impl Rewriter {
         catalog: &Catalog,
         omitted: BTreeSet<Oid>,
     ) -> SqlResult<Self> {
-        let labels = labels
-            .iter()
-            .map(|(oid, labels)| Ok((*oid, labels.encoded(catalog, *oid)?)));
+        let labels = labels.iter().map(|(oid, labels)| {
+            Ok((
+                *oid,
+                (labels.encoded(catalog, *oid)?, present_columns(catalog, *oid)?),
+            ))
+        });
         Ok(Self {
             labels: labels.collect::<SqlResult<_>>()?,
             omitted,
@@ -142,7 +175,11 @@ impl Rewriter {
         match current.and_then(|(oid, kept)| Some((self.tables.get(oid)?, kept))) {
             _ if current.is_some_and(|(oid, _)| self.omitted.contains(oid)) => {}
             None if letter == b'R' => self.relabel(&record[4..], out)?,
-            None => out.put_slice(record),
+            None => {
+                // Such an update may become an insert.
+                self.has_unfit_label |= letter == b'K' && self.has_new_filter && omits_value(body)?;
+                out.put_slice(record);
+            }
             Some((form, _)) if letter == b'R' => out.put_slice(&form.description),
             Some((form, kept)) => {
                 let mut new = vec![letter];
@@ -161,16 +198,22 @@ impl Rewriter {
     /// Appends an `R` record, given without its length, with the present publications.
     fn relabel(&mut self, record: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let (oid, names, mut old) = split_description(record)?;
-        let Some(mut labels) = self.labels.get(&oid).cloned() else {
+        self.has_new_filter = false;
+        let Some((labels, present)) = self.labels.get(&oid) else {
             return put_record(record, out);
         };
+        for label in labels.values() {
+            let selected = Label::read(label.clone())?.selected;
+            self.has_unfit_label |= !selected.fits(&names, present);
+            self.has_new_filter |= selected.has_filter();
+        }
+        let mut labels = labels.clone();
         let mut new = record[..record.len() - old.len()].to_vec();
         while !old.is_empty() {
             let (name, label) = take_label(&mut old)?;
             labels.entry(name).or_insert(label);
         }
         for (name, label) in labels {
-            self.has_unfit_label |= !Label::read(label.clone())?.selected.fits(&names);
             new.put_slice(name.as_bytes());
             new.put_u8(0);
             new.put_slice(&label);

@@ -34,10 +34,15 @@ impl Selected {
         serde_json::to_vec(&selected).map_err(|error| SqlError::internal(error.to_string()))
     }
 
-    /// Whether records with these columns have all that it names.
-    pub(super) fn fits(&self, recorded: &[String]) -> bool {
+    /// Whether its names mean the same columns in an older record as in the `present` table. A
+    /// rename may have passed a name to another column, but moves none.
+    pub(super) fn fits(&self, recorded: &[String], present: &[String]) -> bool {
         let mut names = self.columns.iter().chain(&self.inputs);
-        names.all(|name| recorded.contains(name))
+        names.all(|name| recorded.iter().zip(present).any(|pair| pair == (name, name)))
+    }
+
+    pub(super) fn has_filter(&self) -> bool {
+        self.filter.is_some()
     }
 
     /// For each column of a relation, whether it is sent.

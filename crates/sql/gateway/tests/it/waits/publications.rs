@@ -56,6 +56,61 @@ async fn a_row_filter_is_not_merged_with_the_drop_of_its_column() {
 }
 
 #[tokio::test]
+async fn a_column_list_is_not_merged_with_a_change_that_voids_it() {
+    for other in [
+        "SET (publish_via_partition_root = false)",
+        "ADD TABLES IN SCHEMA public",
+        "DROP TABLE tree",
+    ] {
+        let script = format!(
+            "
+            a: CREATE TABLE tree (id int PRIMARY KEY, secret text) PARTITION BY HASH (id)
+            a: CREATE PUBLICATION p FOR TABLE tree WITH (publish_via_partition_root)
+            a: {NO_REPLAY}; ALTER PUBLICATION p SET TABLE tree (id)
+            b: ALTER PUBLICATION p {other}
+            a: COMMIT => error 40001"
+        );
+        Sessions::by_default().await.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_selection_refuses_earlier_records_that_it_would_misread() {
+    let swap = "INSERT INTO item VALUES (2); ALTER TABLE item RENAME shown TO other; \
+        ALTER TABLE item RENAME secret TO shown; ALTER TABLE item RENAME other TO secret";
+    // The record of the update lacks the large value, which the insert would need.
+    for (writes, selection) in [
+        (swap, "(id, shown)"),
+        ("UPDATE item SET id = 2", "WHERE (id > 1)"),
+    ] {
+        let script = format!(
+            "
+            a: CREATE TABLE item (id int PRIMARY KEY, shown text, secret text)
+            a: INSERT INTO item VALUES (1, repeat('ab', 50000)); CREATE PUBLICATION p FOR TABLE item
+            a: {NO_REPLAY}; {writes}
+            b: ALTER PUBLICATION p SET TABLE item {selection}
+            a: COMMIT => error 40001"
+        );
+        Sessions::by_default().await.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn an_update_into_a_row_filter_sends_its_unchanged_large_values() {
+    let script = format!(
+        "
+        a: CREATE TABLE item (id int PRIMARY KEY, body text)
+        a: INSERT INTO item SELECT n, repeat('ab', 50000) FROM generate_series(1, 2) n
+        a: CREATE PUBLICATION p FOR TABLE item WHERE (id > 5)
+        a: {CREATE_SLOT} => s
+        a: UPDATE item SET id = 6 WHERE id = 1
+        a: INSERT INTO item VALUES (2) ON CONFLICT (id) DO UPDATE SET id = 7
+        a: {COUNT_INSERTS} AND length(data) > 100000 => 2"
+    );
+    Sessions::by_default().await.run(&script).await;
+}
+
+#[tokio::test]
 async fn a_writer_with_a_token_passes_a_publication() {
     for mut sessions in [Sessions::by_default().await, Sessions::read_committed().await] {
         let script = format!("b: {CREATE_SLOT} => s\na: BEGIN; INSERT INTO t VALUES (5)");

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use meridian_sql_binder::names_objects;
 use meridian_sql_ir::catalog::{FIRST_OID, Publication, RowFilter, Selection, Table};
-use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_parser::ast::{self, Ident, PublishedTable};
+use meridian_sql_parser::parse_expression;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::Ddl;
 use crate::expressions::stored;
@@ -36,13 +38,9 @@ impl Ddl<'_> {
     }
 
     fn row_filter(&self, condition: &ast::Expr, table: &Table) -> SqlResult<RowFilter> {
-        let mut binder = self.definer();
-        let (definition, value) = binder.define_expression(
-            condition,
-            Some(table),
-            Some(Oid::BOOL.into()),
-            "publication WHERE expressions",
-        )?;
+        let (mut binder, clause) = (self.definer(), "publication WHERE expressions");
+        let (definition, value) =
+            binder.define_expression(condition, Some(table), Some(Oid::BOOL.into()), clause)?;
         let value = binder
             .condition(value, "PUBLICATION WHERE")
             .map_err(|error| binder.at(error, condition.start()))?;
@@ -54,13 +52,18 @@ impl Ddl<'_> {
             return Err(invalid("System columns are not allowed."));
         }
         let is_users = |ty: Oid| ty.0 >= FIRST_OID || ty.extension().is_some();
-        let read = Vec::from_iter(value.columns().into_iter().filter_map(|at| table.columns.get(at)));
-        if read.iter().any(|column| column.domain.is_some())
+        // Binding may have removed a part of the condition, which the stored text still has.
+        let dependencies = definition.dependencies();
+        let named = dependencies.iter().filter(|(oid, _)| *oid == table.oid);
+        let mut read = Vec::from_iter(named.filter_map(|(_, id)| table.column(*id)));
+        read.extend(value.columns().into_iter().filter_map(|at| table.columns.get(at)));
+        if read
+            .iter()
+            .any(|column| column.domain.is_some() || is_users(column.ty.oid))
             || value.any(&mut |node: &Expr| is_users(node.ty.oid))
         {
             return Err(invalid("User-defined types are not allowed."));
         }
-        let dependencies = definition.dependencies();
         if value.volatility() != Volatility::Immutable
             || dependencies.iter().any(|(oid, _)| *oid != table.oid)
         {
@@ -72,9 +75,26 @@ impl Ddl<'_> {
             let what = format!("the generated column \"{}\" in a row filter", column.name);
             return Err(SqlError::unsupported(what).hint("Repeat its expression instead."));
         }
-        // Binding may have removed a part of the condition, which the stored text still has.
-        let named = dependencies.iter().map(|(_, id)| *id).filter(|id| *id != 0);
-        let ids = BTreeSet::from_iter(named.chain(read.iter().map(|column| column.id)));
+        // Events and stored conditions have such values as names, which a sender may not find.
+        if read.iter().any(|column| names_objects(column.ty.oid))
+            || value.any(&mut |node: &Expr| names_objects(node.ty.oid) && node.ty.oid != Oid::REGCONFIG)
+        {
+            let what = "a type that names objects, such as regclass, in a row filter";
+            return Err(SqlError::unsupported(what).hint("Filter by a column of type text or oid instead."));
+        }
+        // A bare literal such as 't' is stored without its type, and its readers would get text.
+        let definition = match &value.kind {
+            Kind::Const(constant) => {
+                let typed = parse_expression(match constant {
+                    Datum::Bool(true) => "true",
+                    Datum::Bool(false) => "false",
+                    _ => "NULL::boolean",
+                })?;
+                binder.define_expression(&typed, Some(table), None, clause)?.0
+            }
+            _ => definition,
+        };
+        let ids = BTreeSet::from_iter(read.iter().map(|column| column.id));
         Ok(RowFilter::new(stored(&definition)?, table, ids))
     }
 
@@ -135,8 +155,8 @@ impl Ddl<'_> {
                     "cannot use publication WHERE clause for relation \"{name}\""
                 ))
                 .detail(
-                    "WHERE clause cannot be used for a partitioned table when \
-                             publish_via_partition_root is false.",
+                    "WHERE clause cannot be used for a partitioned table when publish_via_partition_root \
+                     is false.",
                 ),
                 (false, None) => refused_list(
                     "Column lists cannot be specified for partitioned tables when publish_via_partition_root \

@@ -350,6 +350,62 @@ async fn partitions_need_their_cluster_version() {
     rows(&cluster, PARTITIONS).await;
 }
 
+const SELECTION: &str = "
+    CREATE TABLE sale (id int, region text COLLATE \"C\", secret text, PRIMARY KEY (region, id));
+    CREATE PUBLICATION p FOR TABLE sale (id, region) WHERE (region < 'a' AND id > 0);
+";
+
+#[tokio::test]
+async fn stored_row_filters_and_column_lists_decide_what_is_sent() {
+    if is_to_be_written("selections") {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        rows(&cluster, SELECTION).await;
+        rows(&cluster, "ALTER TABLE sale RENAME region TO area").await;
+        write_fixture("selections", &cluster, Vec::new()).await;
+    }
+    let cluster = &load("selections").await.0;
+    assert_eq!(
+        rows(cluster, "SELECT attnames, rowfilter FROM pg_publication_tables").await,
+        ["{id,area}|((area < 'a'::text) AND (id > 0))"]
+    );
+    rows(
+        cluster,
+        "SELECT pg_create_logical_replication_slot('s', 'pgoutput')",
+    )
+    .await;
+    rows(cluster, "INSERT INTO sale VALUES (1, 'Z', 's'), (2, 'b', 's')").await;
+    let sent = "SELECT encode(substr(data, 7), 'hex') FROM pg_logical_slot_peek_binary_changes(
+        's', NULL, NULL, 'proto_version', '1', 'publication_names', 'p') WHERE get_byte(data, 0) = ascii('I')";
+    assert_eq!(rows(cluster, sent).await, ["000274000000013174000000015a"]);
+}
+
+#[tokio::test]
+async fn a_row_filter_holds_no_names_of_objects() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    rows(&cluster, "CREATE TABLE t (source regclass, id oid)").await;
+    for filter in ["source IS NULL", "id = 't'::regclass"] {
+        let text = format!("CREATE PUBLICATION p FOR TABLE t WHERE ({filter})");
+        assert_eq!(error_code(&cluster, &text).await, "0A000");
+    }
+}
+
+#[tokio::test]
+async fn row_filters_and_column_lists_need_their_cluster_version() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    cluster.relay.set_version(ClusterVersion::PINNED_REGIONS.0);
+    rows(
+        &cluster,
+        "CREATE TABLE t (id int); CREATE PUBLICATION whole FOR TABLE t",
+    )
+    .await;
+    for selection in ["(id)", "WHERE (id > 0)"] {
+        let text = format!("ALTER PUBLICATION whole SET TABLE t {selection}");
+        assert_eq!(error_code(&cluster, &text).await, "0A000");
+    }
+    cluster.relay.set_version(ClusterVersion::FURTHER_OBJECTS.0);
+    rows(&cluster, SELECTION).await;
+}
+
 #[tokio::test]
 async fn large_values_are_read_from_their_chunks() {
     // Two chunks, and a row that has only small values.

@@ -79,6 +79,11 @@ impl<'i, 'a> Inliner<'i, 'a> {
         plan.visit_exprs_mut(&mut |node| self.scalar_call(node));
     }
 
+    /// Inlines the scalar functions of an expression.
+    pub fn expr(&mut self, expr: &mut Expr) {
+        visit_deep_mut(expr, &mut |node| self.scalar_call(node));
+    }
+
     /// Notes the functions that the indexes of a table call.
     fn note_indexes(&mut self, table: &Table) {
         let (builtins, catalog, context) = (self.binder.builtins, self.binder.catalog, self.binder.context);

@@ -1,7 +1,7 @@
 //! Checks the expressions that a table is to store, and gives their stored form.
 
 use meridian_sql_binder::definitions::{Definition, parse_stored};
-use meridian_sql_binder::{Binder, Checks};
+use meridian_sql_binder::{Binder, Checks, Inliner};
 use meridian_sql_ir::catalog::{Column, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::features::Feature;
@@ -114,10 +114,14 @@ impl Ddl<'_> {
     }
 
     pub(super) fn stored_index_key(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
-        let (definition, value) =
+        let (definition, mut value) =
             self.definer()
                 .define_expression(expr, Some(table), None, "index expressions")?;
         self.require_executable(&value)?;
+        // As in PostgreSQL, the body of a function in SQL counts if it could replace the call.
+        if value.volatility() != Volatility::Immutable {
+            Inliner::new(&mut self.binder(), Some(self.search_path)).expr(&mut value);
+        }
         indexable(&definition, &value, MUTABLE_KEY)
     }
 

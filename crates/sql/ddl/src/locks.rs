@@ -63,7 +63,9 @@ impl Ddl<'_> {
             if self.followers.contains(&table.oid) {
                 continue;
             }
-            if !self.spares_writers(statement, table.oid) {
+            if self.has_begun_detach_of(table) {
+                need((table.oid, ShareUpdateExclusive));
+            } else if !self.spares_writers(statement, table.oid) {
                 need((table.oid, for_version));
             } else if matches!(statement, ast::Ddl::Routine(_)) {
                 // A rewritten default merges only with labels, such as privileges.
@@ -202,7 +204,7 @@ impl Ddl<'_> {
         };
         let may_spare = match statement {
             _ if self.followers.contains(&oid) => return true,
-            _ if !Feature::WeakLocks.is_enabled(&*self.run.txn) => false,
+            _ if !Feature::WeakLocks.is_enabled(&*self.run.txn) || self.has_begun_detach_of(old) => false,
             ast::Ddl::Role(_) | ast::Ddl::DropOwned { .. } => {
                 let versions = self.before.object(oid).zip(self.catalog.object(oid));
                 return versions.is_some_and(|(old, new)| self.only_follows_roles(statement, old, new));
@@ -352,7 +354,7 @@ fn mode_of_action(action: &TableAction) -> LockMode {
         | TableAction::ValidateConstraint(_)
         | TableAction::AttachIndex(_)
         | TableAction::AttachPartition(_)
-        | TableAction::DetachPartition(_, ast::DetachMode::Concurrently)
+        | TableAction::DetachPartition(_, ast::DetachMode::Concurrently | ast::DetachMode::Finalize)
         | TableAction::ClusterOn(_) => ShareUpdateExclusive,
         TableAction::AddConstraint(added) if matches!(added.kind, ConstraintKind::ForeignKey(_)) => {
             ShareRowExclusive
@@ -370,7 +372,7 @@ fn is_replaced(old: &Object, new: &Object) -> bool {
         || old.name() != new.name()
         || old.schema() != new.schema()
         || old.owner() != new.owner()
-        || old.as_table().map(Table::parent) != new.as_table().map(Table::parent)
+        || old.as_table().map(Table::listed_parent) != new.as_table().map(Table::listed_parent)
         || old.columns().map(shape).ne(new.columns().map(shape))
 }
 

@@ -353,16 +353,17 @@ impl ExecutionContext {
         if has_firm_locks(&env.context) {
             Box::pin(self.note_referring(child, &search, env)).await?;
         }
+        let name = env.catalog.name_of_reference(child, key, parent.oid);
         let what = format!(
-            "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
-            parent.name, key.name, child.name
+            "update or delete on table \"{}\" violates foreign key constraint \"{name}\" on table \"{}\"",
+            parent.name, child.name
         );
         let detail = format!(
             "{} is still referenced from table \"{}\".",
             described_key(parent, &key.to_columns, gone, env),
             child.name
         );
-        Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &key.name, env).detail(detail))
+        Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &name, env).detail(detail))
     }
 
     /// Notes the first row of a search as the obstacle, because a transaction may be deleting it.

@@ -334,23 +334,29 @@ impl Modifier<'_> {
         let (modify, run) = (self.modify, self.writer.run);
         let env = Arc::clone(&self.writer.env);
         let mut chunks = self.writer.chunks(run.targets(modify, env));
-        let mut is_first = true;
+        let (mut is_first, mut earlier) = (true, 0);
         loop {
             let (rows, is_last) = chunks.next().await?;
             let is_insert = matches!(modify.operation, Operation::Insert(_));
             if is_first
                 && !is_last
                 && (!is_insert
-                    || modify.table.is_partitioned()
+                    || modify.table.is_partitioned() && !is_copied(&modify.input)
                     || may_read(&modify.input, modify.table.storage))
             {
                 run.freeze()?;
             }
             match &modify.operation {
                 Operation::Insert(conflict) => {
-                    self.writer
+                    let count = rows.len();
+                    let inserted = self
+                        .writer
                         .insert(rows, conflict.as_ref(), &mut self.results)
-                        .await?
+                        .await;
+                    inserted.inspect_err(|_| {
+                        *run.refused_row.lock() = self.results.refused.map(|at| earlier + at)
+                    })?;
+                    earlier += count;
                 }
                 Operation::Update(set) => self.update(rows, set, is_last).await?,
                 Operation::Delete => self.delete(rows).await?,

@@ -271,6 +271,8 @@ pub struct ExecutionContext {
     pub measures: Option<Measures>,
     /// How many rows its INSERT, UPDATE or DELETE has changed.
     pub affected: AtomicU64,
+    /// After its INSERT has refused a row: the position of that in the input.
+    pub refused_row: Mutex<Option<usize>>,
     /// The checks of foreign keys at the end of COPY, while one runs.
     pub(crate) postponed: Mutex<Option<PostponedChecks>>,
     pub(crate) snapshot: Snapshot,
@@ -373,6 +375,7 @@ impl ExecutionContext {
             is_subscriber: false,
             measures: None,
             affected: AtomicU64::new(0),
+            refused_row: Mutex::default(),
             postponed: Mutex::default(),
             snapshot: Snapshot::default(),
             frozen: OnceLock::new(),

@@ -5,7 +5,7 @@
 
 mod partitions;
 
-pub use self::partitions::partition_hash;
+pub use self::partitions::{as_hashed, partition_hash};
 use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, Oid};
 

@@ -21,6 +21,7 @@ pub mod keys;
 mod load;
 mod materialized;
 mod merge;
+mod names;
 mod object;
 pub mod observers;
 pub mod old_indexes;
@@ -69,6 +70,7 @@ pub use materialized::Materialized;
 pub use merge::{
     Mentioned, ObjectLocks, Survey, created_since, is_defined_alike, merge, merge_renamed, merge_roles,
 };
+pub use names::generated_names;
 pub use object::{EnumType, Extension, Object, Schema};
 pub use overlay::NewPrivileges;
 pub use policy::{Policy, PolicyCommand, RowSecurity};

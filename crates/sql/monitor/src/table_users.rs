@@ -1,4 +1,4 @@
-//! Waits for the open transactions of all SQL nodes that have used a table in their only snapshot.
+//! Waits for the open transactions of all SQL nodes that have used a table.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -91,7 +91,7 @@ fn all(env: &Env, scope: &Scope) -> Vec<Attribute> {
                 },
             )
         });
-        let is_partition = class.table().is_some_and(|table| table.parent().is_some());
+        let is_partition = class.table().is_some_and(|table| table.listed_parent().is_some());
         for (number, column) in system.chain((1..).zip(columns_of(env, &class))) {
             all.push(Attribute {
                 relation: class.oid,

@@ -1,6 +1,7 @@
 //! The constraints of tables and domains.
 
-use std::sync::LazyLock;
+use std::borrow::Cow;
+use std::sync::{Arc, LazyLock};
 
 use meridian_sql_ir::catalog::{
     Action, Catalog, Check, DomainCheck, ForeignKey, Index, Object, PG_CATALOG, Table, UserType,
@@ -20,15 +21,16 @@ use crate::{expressions, names};
 pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_constraint = 2606,
         keys = &[
-            keys::oid("oid"),
+            keys::constraint_oid("oid"),
             keys::oid_or_none("conrelid"),
             keys::oid_or_none("contypid"),
             keys::referenced_oid("confrelid"),
             keys::constraint_name("conname"),
         ];
-    |env, scope| for constraint in scope.objects(&env.catalog).flat_map(|object| of_object(object));
+    |env, scope| for constraint in scope.objects(&env.catalog)
+        .flat_map(|object| of_object(object).chain(derived(env, object.as_table())));
     oid: oid = constraint.oid,
-    conname: name = constraint.name,
+    conname: name = &*constraint.name,
     connamespace: oid = constraint.domain().map_or(constraint.table.schema, |(domain, _)| domain.schema),
     contype: char = constraint.kind().0,
     condeferrable: bool = constraint.initially_deferred().is_some(),
@@ -69,19 +71,24 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// A row of `pg_constraint`.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Constraint<'a> {
     pub(super) table: &'a Table,
     pub(super) oid: Oid,
-    pub(super) name: &'a str,
+    pub(super) name: Cow<'a, str>,
     source: Source<'a>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 enum Source<'a> {
-    Key { index: &'a Index, is_primary: bool },
+    Key {
+        index: &'a Index,
+        is_primary: bool,
+    },
     Check(&'a Check),
     ForeignKey(&'a ForeignKey),
+    /// What a foreign key shows for a partition of the table to which it refers.
+    Derived(Arc<ForeignKey>),
     Trigger,
     Domain(&'a UserType, &'a DomainCheck),
 }
@@ -94,7 +101,7 @@ fn of_object(object: &Object) -> impl Iterator<Item = Constraint<'_>> {
         domain.checks().iter().map(move |check| Constraint {
             table: &NO_TABLE,
             oid: check.oid,
-            name: &check.name,
+            name: check.name.as_str().into(),
             source: Source::Domain(domain, check),
         })
     });
@@ -123,12 +130,28 @@ pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
         .map(move |(oid, name, source)| Constraint {
             table,
             oid,
-            name,
+            name: name.as_str().into(),
             source,
         })
 }
 
+/// The constraints that the foreign keys of a table show for the partitions to which they refer.
+pub(super) fn derived<'a>(env: &Env, table: Option<&'a Table>) -> Vec<Constraint<'a>> {
+    let Some(table) = table else { return Vec::new() };
+    let keys = env.catalog.derived_keys(table).into_iter();
+    keys.map(|(_, key)| Constraint::derived(table, key)).collect()
+}
+
 impl<'a> Constraint<'a> {
+    fn derived(table: &'a Table, key: ForeignKey) -> Self {
+        Self {
+            table,
+            oid: key.oid,
+            name: key.name.clone().into(),
+            source: Source::Derived(Arc::new(key)),
+        }
+    }
+
     /// Its letter and its keywords.
     pub(super) fn kind(&self) -> (&'static str, &'static str) {
         match self.source {
@@ -136,7 +159,7 @@ impl<'a> Constraint<'a> {
             Source::Key { .. } if self.is_exclusion() => ("x", "EXCLUDE"),
             Source::Key { .. } => ("u", "UNIQUE"),
             Source::Check(_) | Source::Domain(..) => ("c", "CHECK"),
-            Source::ForeignKey(_) => ("f", "FOREIGN KEY"),
+            Source::ForeignKey(_) | Source::Derived(_) => ("f", "FOREIGN KEY"),
             Source::Trigger => ("t", "TRIGGER"),
         }
     }
@@ -147,7 +170,10 @@ impl<'a> Constraint<'a> {
 
     /// The constraint of a partitioned table for which it stands in a partition.
     fn parent(&self, env: &Env) -> Option<Oid> {
-        self.table.parent()?;
+        if let Source::Derived(key) = &self.source {
+            return key.inherited_from;
+        }
+        self.table.listed_parent()?;
         match inherited_from(&env.catalog, Target::Constraint(self.table.oid, self.oid))? {
             Target::Constraint(_, oid) => Some(oid),
             _ => None,
@@ -157,7 +183,7 @@ impl<'a> Constraint<'a> {
     fn is_no_inherit(&self, env: &Env) -> bool {
         match self.source {
             Source::Check(check) => check.is_no_inherit,
-            Source::Domain(..) => false,
+            Source::Domain(..) | Source::Derived(_) => false,
             Source::ForeignKey(_) if self.table.is_partitioned() => false,
             Source::Key { .. } | Source::ForeignKey(_) | Source::Trigger => self.parent(env).is_none(),
         }
@@ -189,9 +215,10 @@ impl<'a> Constraint<'a> {
         }
     }
 
-    pub(super) fn foreign_key(&self) -> Option<&'a ForeignKey> {
-        match self.source {
-            Source::ForeignKey(key) => Some(key),
+    pub(super) fn foreign_key(&self) -> Option<&ForeignKey> {
+        match &self.source {
+            Source::ForeignKey(key) => Some(*key),
+            Source::Derived(key) => Some(&**key),
             _ => None,
         }
     }
@@ -201,13 +228,17 @@ impl<'a> Constraint<'a> {
         match self.source {
             Source::Key { index, .. } => Some(index),
             Source::ForeignKey(key) => referenced_index(&env.catalog, key),
+            Source::Derived(ref key) => referenced_index(&env.catalog, key),
             Source::Check(_) | Source::Trigger | Source::Domain(..) => None,
         }
     }
 
     /// `None`: it is not deferrable.
     pub(super) fn initially_deferred(&self) -> Option<bool> {
-        self.table.initially_deferred(self.oid)
+        match &self.source {
+            Source::Derived(key) => key.is_deferrable.then_some(key.is_deferred),
+            _ => self.table.initially_deferred(self.oid),
+        }
     }
 
     fn is_validated(&self) -> bool {
@@ -220,6 +251,7 @@ impl<'a> Constraint<'a> {
         match self.source {
             Source::Key { index, .. } => index.column_ids(),
             Source::ForeignKey(key) => key.columns.clone(),
+            Source::Derived(ref key) => key.columns.clone(),
             Source::Trigger => Vec::new(),
             Source::Check(check) => columns_read(env, self.table, &check.condition),
             Source::Domain(..) => Vec::new(),
@@ -250,6 +282,7 @@ impl<'a> Constraint<'a> {
                 format!("({condition}){inherit}")
             }
             Source::ForeignKey(key) => references(env, self.table, key),
+            Source::Derived(ref key) => references(env, self.table, key),
             Source::Trigger => String::new(),
             Source::Domain(domain, check) => {
                 format!("({})", shown_check(env, domain, &check.condition, is_pretty))
@@ -334,6 +367,10 @@ fn definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         .holders(oid_at(args, 0))
         .flat_map(of_object)
         .find(|found| found.oid == oid_at(args, 0));
+    let found = found.or_else(|| {
+        let (table, key) = env.catalog.derived_key(oid_at(args, 0))?;
+        Some(Constraint::derived(table, key))
+    });
     Ok(text_or_null(found.map(|found| {
         let text = format!(
             "{} {}",

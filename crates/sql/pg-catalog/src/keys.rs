@@ -40,6 +40,14 @@ pub(super) const fn oid_or_default(column: &'static str) -> Key {
     })
 }
 
+/// The OID of one of its constraints, which may be derived from a foreign key.
+pub(super) const fn constraint_oid(column: &'static str) -> Key {
+    cheap(column, |catalog, wanted| {
+        let of = |oid| owners(catalog, oid).chain(catalog.derived_key(oid).map(|(table, _)| table.oid));
+        wanted.oids().flat_map(of).collect()
+    })
+}
+
 /// The name of that relation, or of one of its indexes.
 pub const fn name(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
@@ -101,9 +109,12 @@ pub(super) const fn parent_oid(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         let parents = wanted.oids().flat_map(|oid| owners(catalog, oid));
         let parents = parents.filter(|oid| catalog.table(*oid).is_some_and(Table::is_partitioned));
-        let partitions = BTreeSet::from_iter(parents)
-            .into_iter()
-            .flat_map(|oid| catalog.partitions(oid));
+        let partitions = BTreeSet::from_iter(parents).into_iter().flat_map(|oid| {
+            catalog
+                .partitions(oid)
+                .into_iter()
+                .chain(catalog.pending_partition(oid))
+        });
         partitions.map(|table| table.oid).collect()
     })
 }
@@ -118,7 +129,13 @@ pub(super) const fn constraint_name(column: &'static str) -> Key {
             .iter()
             .filter_map(|name| name.split('_').nth(1)?.parse().ok());
         let holders = names.iter().flat_map(|name| catalog.constraint_holders(name));
-        holders.chain(not_null.map(Oid)).collect()
+        let may_be_derived = names.iter().any(|name| name.contains("_fkey"));
+        let deriving = may_be_derived
+            .then(|| catalog.keys_to_partitioned())
+            .into_iter()
+            .flatten();
+        let deriving = deriving.map(|(table, _)| table.oid);
+        holders.chain(not_null.map(Oid)).chain(deriving).collect()
     })
 }
 

@@ -26,7 +26,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         inhrelid: oid = class.oid,
         inhparent: oid = parent,
         inhseqno: int4 = 1,
-        inhdetachpending: bool = false,
+        inhdetachpending: bool = class.is_detach_pending(),
     },
     relation! {
         PG_CATALOG.pg_partitioned_table = 3350, keys = &[keys::oid("partrelid")];
@@ -103,18 +103,31 @@ impl<'a> Entry<'a> {
     /// The table or index of which it is a partition.
     pub(super) fn parent(&self) -> Option<Oid> {
         match self.source {
-            Source::Table(table) => table.parent(),
-            Source::Index(_, index) => index.inherited_from.filter(|_| index.replaces.is_none()),
+            Source::Table(table) => table.listed_parent(),
+            Source::Index(table, index) if index.replaces.is_none() => {
+                (index.inherited_from).or_else(|| table.formerly_inherited_from(index.oid))
+            }
             _ => None,
         }
+    }
+
+    fn is_detach_pending(&self) -> bool {
+        matches!(self.source, Source::Table(table) if table.pending_detach.is_some())
+    }
+
+    /// Its parent in the partition tree, which a table leaves when its detach becomes pending.
+    fn parent_in_tree(&self) -> Option<Oid> {
+        self.parent().filter(|_| !self.is_detach_pending())
     }
 
     /// `relhassubclass`
     pub(super) fn has_partitions(&self, catalog: &'a Catalog) -> bool {
         match self.source {
             _ if !self.is_partitioned() => false,
-            Source::Index(table, index) if !index.is_building => catalog.has_partitions(table.oid),
-            Source::Table(table) => catalog.has_partitions(table.oid),
+            Source::Index(table, index) if !index.is_building && catalog.has_partitions(table.oid) => true,
+            Source::Table(table) => {
+                catalog.has_partitions(table.oid) || catalog.pending_partition(table.oid).is_some()
+            }
             _ => !self.partitions(catalog).is_empty(),
         }
     }
@@ -123,13 +136,14 @@ impl<'a> Entry<'a> {
     fn partitions(&self, catalog: &'a Catalog) -> Vec<Self> {
         let tables = match self.source {
             Source::Table(table) | Source::Index(table, _) if table.is_partitioned() => {
-                catalog.partitions(table.oid)
+                let pending = catalog.pending_partition(table.oid);
+                catalog.partitions(table.oid).into_iter().chain(pending).collect()
             }
             _ => Vec::new(),
         };
         let objects = tables.into_iter().filter_map(|table| catalog.object(table.oid));
         let classes = objects.flat_map(|object| classes::of_object(object));
-        let mut all = Vec::from_iter(classes.filter(|class| class.parent() == Some(self.oid)));
+        let mut all = Vec::from_iter(classes.filter(|class| class.parent_in_tree() == Some(self.oid)));
         all.sort_by_key(|class| class.oid);
         all
     }
@@ -173,7 +187,9 @@ fn member<'a>(env: &'a Env, args: &[Datum]) -> Option<Entry<'a>> {
 
 /// That relation, its parent, and so on.
 fn lineage(env: &Env, args: &[Datum]) -> impl Iterator<Item = Oid> {
-    let all = std::iter::successors(member(env, args), |class| classes::find(env, class.parent()?));
+    let all = std::iter::successors(member(env, args), |class| {
+        classes::find(env, class.parent_in_tree()?)
+    });
     all.map(|class| class.oid)
 }
 
@@ -183,7 +199,7 @@ fn tree(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
         rows.extend(classes.iter().map(|class| {
             vec![
                 Datum::Oid(class.oid),
-                class.parent().map_or(Datum::Null, Datum::Oid),
+                class.parent_in_tree().map_or(Datum::Null, Datum::Oid),
                 Datum::Bool(!class.is_partitioned()),
                 Datum::Int4(level),
             ]

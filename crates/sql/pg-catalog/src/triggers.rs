@@ -23,7 +23,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         |env, scope| for (relation, trigger) in all(env, scope);
         oid: oid = trigger.oid,
         tgrelid: oid = relation.oid(),
-        tgparentid: oid = trigger.inherited_from.unwrap_or(NO_OID),
+        tgparentid: oid = trigger.inherited_from
+            .or_else(|| relation.as_table()?.formerly_inherited_from(trigger.oid))
+            .unwrap_or(NO_OID),
         tgname: name = &trigger.name,
         tgfoid: oid = function_oid(trigger),
         tgtype: int2 = type_bits(trigger),

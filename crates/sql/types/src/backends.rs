@@ -29,7 +29,7 @@ pub struct Backend {
     termination: OnceLock<SqlError>,
     waker: AtomicWaker,
     wal_sender: Mutex<Option<WalSender>>,
-    /// The number of its last transaction, and the present run of that if it has one snapshot.
+    /// The number of its last transaction, and the present run of that.
     transaction: Mutex<(u64, Option<Weak<dyn TableUser>>)>,
 }
 
@@ -265,20 +265,18 @@ impl Backend {
         (state.changed, state.waits) = (now, Some(status));
     }
 
-    /// Notes that a transaction begins. `None`: each of its statements has another snapshot.
-    pub fn begin_transaction(&self, run: Option<Weak<dyn TableUser>>) {
+    /// Notes that a transaction begins.
+    pub fn begin_transaction(&self, run: Weak<dyn TableUser>) {
         let (number, known) = &mut *self.transaction.lock();
-        (*number, *known) = (*number + 1, run);
+        (*number, *known) = (*number + 1, Some(run));
     }
 
     /// Notes that a replay has replaced the run of its transaction.
     pub fn follow_replay(&self, run: Weak<dyn TableUser>) {
-        if let (_, Some(known)) = &mut *self.transaction.lock() {
-            *known = run;
-        }
+        self.transaction.lock().1 = Some(run);
     }
 
-    /// The number of its open transaction, if that has one snapshot and has used such a table.
+    /// The number of its open transaction, if that has used such a table.
     pub fn transaction_using(&self, storages: &[u32]) -> Option<u64> {
         let (number, run) = self.transaction.lock().clone();
         let run = run?.upgrade()?;

@@ -3,9 +3,9 @@
 //! The rows of a partitioned table lie in its partitions. So only locks on these show whether a
 //! statement that has waited is outdated, or whether a writer is removing a violating row.
 
-use meridian_sql_ir::LockMode::{self, AccessExclusive, Share};
+use meridian_sql_ir::LockMode::{self, AccessExclusive, Share, ShareUpdateExclusive};
 use meridian_sql_ir::catalog::Table;
-use meridian_sql_parser::ast::{self, QualifiedName, TableAction};
+use meridian_sql_parser::ast::{self, DetachMode, QualifiedName, TableAction};
 use meridian_sql_types::Oid;
 
 use crate::Ddl;
@@ -25,13 +25,20 @@ impl Ddl<'_> {
                 [TableAction::AttachPartition(new)] => {
                     return [self.whole_tree(named(&new.name)), default()].concat();
                 }
+                [TableAction::DetachPartition(name, DetachMode::Finalize)] => {
+                    return self.whole_tree(named(name));
+                }
                 // The writer of a referring row locks its own table first too.
-                [TableAction::DetachPartition(name, _)] => {
+                [TableAction::DetachPartition(name, how)] => {
+                    let mut tree = self.whole_tree(named(name));
+                    if self.leaves_pending(*how) {
+                        tree.iter_mut().for_each(|(_, mode)| *mode = ShareUpdateExclusive);
+                    }
                     let referring = self
                         .before
                         .references_to(oid)
                         .map(|(child, _)| (child.oid, Share));
-                    return referring.chain(self.whole_tree(named(name))).collect();
+                    return referring.chain(tree).collect();
                 }
                 _ => alter.relation.only,
             },

@@ -90,6 +90,12 @@ impl Ddl<'_> {
         }
         match self.catalog.object(oid).map(|object| (**object).clone()) {
             Some(Object::Table(table)) => {
+                if !matches!(
+                    actions[..],
+                    [TableAction::DetachPartition(_, ast::DetachMode::Finalize)]
+                ) {
+                    super::partitions::refuse_pending_detach(&table)?;
+                }
                 super::typed::check_actions(&table, actions)?;
                 self.run_passes(table, actions, *only).await?
             }
@@ -218,7 +224,10 @@ impl Ddl<'_> {
                 deferrable,
                 initially_deferred,
             } => set_deferrable(&mut table, &name.value, *deferrable, *initially_deferred)?,
-            A::ValidateConstraint(name) => mark_valid(&mut table, &name.value)?,
+            A::ValidateConstraint(name) => {
+                let declared = self.declared_key(&table, &name.value);
+                mark_valid(&mut table, declared.as_ref().unwrap_or(&name.value))?
+            }
             A::DropConstraint {
                 name,
                 if_exists,

@@ -1,10 +1,11 @@
 //! The names of indexes, constraints and sequences. Migration tools rely on the generated ones
 //! being those of PostgreSQL.
 
-use meridian_sql_ir::catalog::{Index, Table};
+use std::collections::BTreeSet;
+
+use meridian_sql_ir::catalog::{Index, Table, generated_names};
 use meridian_sql_pg_catalog::indexes;
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::text::{MAX_NAME_BYTES, truncate};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::Ddl;
@@ -44,8 +45,10 @@ impl Ddl<'_> {
         }
         let name = |id: &u32| table.column(*id).map_or("", |column| &column.name);
         let columns: Vec<_> = columns.iter().map(name).collect();
+        let derived = self.catalog.derived_keys(table).into_iter();
+        let derived = BTreeSet::from_iter(derived.map(|(_, key)| key.name));
         Ok(generate(&table.name, &columns.join("_"), label, &|name| {
-            self.has_constraint(table, name)
+            self.has_constraint(table, name) || derived.contains(name)
         }))
     }
 
@@ -95,23 +98,6 @@ pub(crate) fn generate(
     label: &str,
     is_taken: &dyn Fn(&str) -> bool,
 ) -> String {
-    let (mut name, mut number) = (joined(relation, columns, label), 0);
-    while is_taken(&name) {
-        number += 1;
-        name = joined(relation, columns, &format!("{label}{number}"));
-    }
-    name
-}
-
-/// If the name is too long, each of the first two parts may keep half of the room.
-fn joined(relation: &str, columns: &str, label: &str) -> String {
-    let room = MAX_NAME_BYTES - label.len() - 1 - usize::from(!columns.is_empty());
-    let for_columns = columns
-        .len()
-        .min(room.saturating_sub(relation.len()).max(room / 2));
-    let relation = truncate(relation, room - for_columns);
-    match columns {
-        "" => format!("{relation}_{label}"),
-        _ => format!("{relation}_{}_{label}", truncate(columns, for_columns)),
-    }
+    let mut names = generated_names(relation.to_owned(), columns.to_owned(), label);
+    names.find(|name| !is_taken(name)).unwrap_or_default()
 }

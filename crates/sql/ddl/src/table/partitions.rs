@@ -5,10 +5,12 @@
 //! The parent gets a new revision too, which orders such statements but does not concern writers.
 
 mod bounds;
+mod derived_keys;
 mod implied_bound;
 mod inherited;
 mod kept_bound;
 mod keys;
+mod pending;
 mod possible_keys;
 mod recursion;
 
@@ -26,10 +28,10 @@ use meridian_types::mutation::{Rule, is_broken};
 
 pub(super) use self::inherited::index_for;
 pub(super) use self::keys::check_index;
+pub(super) use self::pending::refuse_pending_detach;
 use super::find_column;
 use super::validate::Orphans;
 use crate::Ddl;
-use crate::drop::Target;
 
 fn invalid(what: impl Into<String>) -> SqlError {
     SqlError::new(state::INVALID_OBJECT_DEFINITION, what)
@@ -235,7 +237,7 @@ impl Ddl<'_> {
     }
 
     fn check_attachable(&self, table: &Table, parent: &Table) -> SqlResult<()> {
-        if table.partition_of.is_some() {
+        if table.listed_place().is_some() {
             return Err(SqlError::wrong_object(format!(
                 "\"{}\" is already a partition",
                 table.name
@@ -244,7 +246,8 @@ impl Ddl<'_> {
         if table.of_type.is_some() {
             return Err(SqlError::wrong_object("cannot attach a typed table as partition"));
         }
-        if parent.oid == table.oid || self.catalog.is_below(parent, table.oid) {
+        let mut line = [parent].into_iter().chain(self.catalog.listed_ancestors(parent));
+        if line.any(|above| above.oid == table.oid) {
             return Err(
                 SqlError::new(state::DUPLICATE_TABLE, "circular inheritance not allowed").detail(format!(
                     "\"{}\" is already a child of \"{}\".",
@@ -283,66 +286,15 @@ impl Ddl<'_> {
         mode: DetachMode,
     ) -> SqlResult<()> {
         let old = self.named_partition(parent, name)?;
-        if old.parent() != Some(parent.oid) {
-            let what = format!(
-                "relation \"{}\" is not a partition of relation \"{}\"",
-                old.name, parent.name
-            );
-            return Err(SqlError::new(state::UNDEFINED_TABLE, what));
-        }
-        // A concurrent detachment is one transaction here, so none is ever pending.
-        let obstacle = match mode {
-            DetachMode::Finalize => Some((
-                format!("cannot complete detaching partition \"{}\"", old.name),
-                "An interrupted DETACH … CONCURRENTLY leaves nothing pending. Run it again.",
-            )),
-            DetachMode::Concurrently if self.catalog.default_partition(parent.oid).is_some() => Some((
-                "cannot detach partitions concurrently when a default partition exists".to_owned(),
-                "Leave out CONCURRENTLY.",
-            )),
-            DetachMode::Concurrently | DetachMode::Plain => None,
-        };
-        if let Some((what, hint)) = obstacle {
-            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what).hint(hint));
-        }
+        self.check_detachable(parent, &old, mode)?;
         self.refuse_pending_checks(&old, "ALTER TABLE")?;
-        // The deferred check of a deleted row would search only the remaining partitions.
-        for key in old
-            .foreign_keys
-            .iter()
-            .filter(|key| key.is_deferrable && key.inherited_from.is_some())
-        {
-            self.refuse_pending_checks(&self.current_table(key.to)?, "ALTER TABLE")?;
+        if old.pending_detach.is_none() {
+            self.begin_detach(parent.oid, &old, mode).await?;
         }
-        if matches!(mode, DetachMode::Concurrently) {
-            self.keep_bound(&old).await?;
+        match self.leaves_pending(mode) {
+            true => Ok(()),
+            false => self.finalize_detach(old.oid).await,
         }
-        let copies = old
-            .triggers
-            .iter()
-            .filter(|trigger| trigger.inherited_from.is_some());
-        let copies = Vec::from_iter(copies.map(|trigger| Target::Trigger(old.oid, trigger.oid)));
-        self.change_table(old.oid, |table| {
-            table.partition_of = None;
-            table
-                .indexes
-                .iter_mut()
-                .for_each(|index| index.inherited_from = None);
-            table
-                .foreign_keys
-                .iter_mut()
-                .for_each(|key| key.inherited_from = None);
-            table
-                .triggers
-                .iter_mut()
-                .for_each(|trigger| trigger.inherited_from = None);
-        });
-        self.drop_all(&copies, false).await?;
-        let revision = self.revise(parent.oid).await?;
-        for leaf in self.leaves_of(&old) {
-            self.revise_leaf(leaf.oid, revision);
-        }
-        self.validate_without(&old, parent.oid).await
     }
 
     /// Refuses to leave foreign keys without the rows of a former partition.
@@ -356,11 +308,13 @@ impl Ddl<'_> {
                 .await
                 .map_err(|error| match error.code {
                     state::FOREIGN_KEY_VIOLATION => {
-                        let (table, key) = (&partition.name, &key.name);
+                        let key = self.before.name_of_reference(child, key, partition.oid);
                         let mut error = error;
                         error.message = format!(
-                            "removing partition \"{table}\" violates foreign key constraint \"{key}\""
+                            "removing partition \"{}\" violates foreign key constraint \"{key}\"",
+                            partition.name
                         );
+                        error.names.get_or_insert_default().constraint = Some(key);
                         error.hint("Delete or change the rows that refer to the partition first.")
                     }
                     _ => error,

@@ -320,7 +320,7 @@ impl<'r> Writer<'r> {
                 crate::pace(1).await;
                 // An error in an earlier row is reported first.
                 match self.route(&row) {
-                    Ok(oid) => routed.push((oid, row)),
+                    Ok(oid) => routed.push((oid, (routed.len(), row))),
                     Err(error) => {
                         unrouted = Err(error);
                         break;
@@ -330,17 +330,21 @@ impl<'r> Writer<'r> {
             for (oid, _) in &routed {
                 self.open(*oid).await?;
             }
+            let count = routed.len();
             // Programs match the rows of RETURNING with those of VALUES by their order.
             for (oid, rows) in self.batches(routed, results.returned.is_some()) {
                 let mut leaf = self.lend(oid)?;
                 let own = conflict
                     .map(|conflict| self.conflict_in(&leaf.table, conflict))
                     .transpose()?;
-                let rows = Vec::from_iter(rows.iter().map(|row| leaf.as_own(row)));
-                leaf.insert(rows, own.as_deref(), results).await?;
+                let converted = Vec::from_iter(rows.iter().map(|(_, row)| leaf.as_own(row)));
+                let inserted = leaf.insert(converted, own.as_deref(), results).await;
+                inserted.inspect_err(|_| {
+                    results.refused = results.refused.and_then(|at| Some(rows.get(at)?.0))
+                })?;
                 self.put_back(leaf);
             }
-            unrouted
+            unrouted.inspect_err(|_| results.refused = Some(count))
         })
     }
 

@@ -168,6 +168,7 @@ impl Writer<'_> {
         if may_collide {
             holders.reserve(remaining.saturating_sub(1));
         }
+        let valid = remaining;
         for (row, entries) in rows.into_iter().zip(prepared.chunk_by_mut(is_same_row)) {
             remaining -= 1;
             if is_stale {
@@ -185,8 +186,10 @@ impl Writer<'_> {
                 self.count_probes(entries, conflict, &holders);
             }
             // PostgreSQL stores a row before it finds that it is a duplicate.
-            let found = (self.conflicting_row(&row, entries, conflict, &holders))
-                .inspect_err(|_| self.count_rows(inserted + 1, Event::Insert, &[]))?;
+            let found = (self.conflicting_row(&row, entries, conflict, &holders)).inspect_err(|_| {
+                results.refused = Some(valid - remaining - 1);
+                self.count_rows(inserted + 1, Event::Insert, &[]);
+            })?;
             let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
             let written = match (found, update) {
                 (None, _) => {
@@ -228,7 +231,7 @@ impl Writer<'_> {
         }
         self.count_rows(inserted, Event::Insert, &[]);
         self.end_chunk().await?;
-        invalid
+        invalid.inspect_err(|_| results.refused = Some(valid))
     }
 
     /// Reads unique keys, the parents for some checks, and the assumed epochs in one request.

@@ -19,6 +19,8 @@ pub(crate) struct Results<'a> {
     pub(crate) count: u64,
     /// Whether the returned rows of INSERT say if they were updated.
     pub(crate) marks_updates: bool,
+    /// After an insert has refused one of its rows: the position of that among them.
+    pub(crate) refused: Option<usize>,
 }
 
 impl<'a> Results<'a> {
@@ -28,6 +30,7 @@ impl<'a> Results<'a> {
             returned: modify.returns_rows.then(|| Spool::new(run)),
             count: 0,
             marks_updates: modify.others > 0,
+            refused: None,
         }
     }
 

@@ -182,13 +182,14 @@ impl Writer<'_> {
         if rows.len() > 1 && conflict.is_none_or(|conflict| conflict.update.is_none()) {
             free = self.free_keys(&rows).await?;
         }
-        for row in rows {
-            if let Some(row) = triggers
+        for (position, row) in rows.into_iter().enumerate() {
+            let changed = triggers
                 .before_row(self.run, Event::Insert, None, Some(row))
-                .await?
-            {
+                .await;
+            if let Some(row) = changed.inspect_err(|_| results.refused = Some(position))? {
                 let free = (!self.is_disturbed()).then_some(&mut free);
-                self.insert_chunk(vec![row], conflict, free, results).await?;
+                let inserted = self.insert_chunk(vec![row], conflict, free, results).await;
+                inserted.inspect_err(|_| results.refused = results.refused.and(Some(position)))?;
             }
         }
         Ok(())

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bigdecimal::BigDecimal;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::opaque::citext::sort_key;
-use meridian_sql_types::types::{inet, numeric};
+use meridian_sql_types::types::text::char_byte;
+use meridian_sql_types::types::{hstore, inet, numeric};
 use meridian_sql_types::value::{Json, Numeric, Span};
 use meridian_sql_types::{Datum, Oid};
 
@@ -25,6 +26,36 @@ pub fn partition_hash<'a>(values: impl IntoIterator<Item = &'a Datum>) -> u64 {
         let mixed = value.wrapping_add(0x49a0_f4dd_15e5_a8e3).wrapping_add(row << 54);
         row ^ mixed.wrapping_add(row >> 7)
     })
+}
+
+/// Replaces a `"char"` or an `hstore` by what PostgreSQL hashes for it.
+pub fn as_hashed(value: &mut Datum) {
+    match value {
+        Datum::Text(text) => *value = Datum::Int4(char_byte(text).cast_signed().into()),
+        Datum::Opaque(Oid::HSTORE, bytes) => *value = Datum::Bytea(hstore_layout(bytes).into()),
+        _ => {}
+    }
+}
+
+/// An `hstore` as PostgreSQL stores it: the number of pairs, where each text ends, and the texts.
+fn hstore_layout(bytes: &[u8]) -> Vec<u8> {
+    const MARK: u32 = 1 << 31;
+    const IS_NULL: u32 = 1 << 30;
+    let (mut words, mut texts) = (vec![0], Vec::new());
+    for (key, value) in hstore::pairs(bytes) {
+        words[0] += 1;
+        for text in [Some(key), value] {
+            texts.extend(text.unwrap_or_default().bytes());
+            words.push(texts.len() as u32 | if text.is_some() { 0 } else { IS_NULL });
+        }
+    }
+    // The highest bit marks the version of the format, and the first key.
+    words.iter_mut().take(2).for_each(|word| *word |= MARK);
+    words
+        .into_iter()
+        .flat_map(u32::to_le_bytes)
+        .chain(texts)
+        .collect()
 }
 
 /// Equal values have one hash, also if their integers or floats differ in width.

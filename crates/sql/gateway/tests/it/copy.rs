@@ -115,7 +115,7 @@ const WRITTEN: &[(&str, &[u8])] = &[
 ];
 
 /// Sends the data in messages of `size` bytes.
-async fn copy_in(client: &Client, statement: &str, data: &[u8], size: usize) -> Result<u64, Error> {
+pub async fn copy_in(client: &Client, statement: &str, data: &[u8], size: usize) -> Result<u64, Error> {
     let mut sink = pin!(client.copy_in(statement).await?);
     for part in data.chunks(size) {
         sink.send(Bytes::copy_from_slice(part)).await?;
@@ -280,6 +280,43 @@ async fn rows_are_copied_into_partitions() {
         assert_eq!(code(&error.unwrap_err()), expected);
     }
     nodes.run("b: COPY t TO STDOUT => error 42809").await;
+}
+
+#[tokio::test]
+async fn an_error_names_the_line_of_its_row() {
+    let nodes = Nodes::open().await;
+    let script = "a: CREATE TABLE plain (k int, n int CHECK (n >= 0), PRIMARY KEY (k, n))
+        a: CREATE TABLE parted (LIKE plain INCLUDING ALL) PARTITION BY LIST (k)
+        a: CREATE TABLE even PARTITION OF parted FOR VALUES IN (0); CREATE TABLE odd PARTITION OF parted FOR VALUES IN (1)
+        a: CREATE TABLE watched (LIKE plain INCLUDING ALL)
+        a: CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN IF NEW.n = 2 THEN RETURN NULL; END IF; RETURN NEW; END'
+        a: CREATE TRIGGER skip BEFORE INSERT ON watched FOR EACH ROW EXECUTE FUNCTION skip()";
+    nodes.run(script).await;
+    let good: String = (0..1_202).map(|n| format!("{},{n}\n", n % 2)).collect();
+    let faults = [
+        ("1,-1", "23514"),
+        ("1,", "23502"),
+        ("1,1", "23505"),
+        ("x,1", "22P02"),
+    ];
+    let cases = ["plain", "parted", "watched"]
+        .into_iter()
+        .flat_map(|table| faults.map(|fault| (table, fault)));
+    for (table, (row, state)) in cases.chain([("parted", ("2,0", "23514"))]) {
+        let (statement, data) = (
+            format!("COPY {table} FROM STDIN CSV HEADER"),
+            format!("k,n\n{good}{row}\n0,9999\n"),
+        );
+        let error = copy_in(&nodes.a, &statement, data.as_bytes(), 1_024)
+            .await
+            .unwrap_err();
+        let context = error.as_db_error().unwrap().where_().unwrap_or_default();
+        assert_eq!(code(&error), format!("error {state}"));
+        assert!(
+            context.starts_with(&format!("COPY {table}, line 1204")),
+            "{row}: {context}"
+        );
+    }
 }
 
 /// PostgreSQL reports `COPY 0` for the first two, and refuses the third.

@@ -11,6 +11,7 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
 use crate::embedded::{Embedded, Layout, overwrite};
+use crate::waits::script::Sessions;
 
 /// All keys of SQL begin with these bytes.
 const PREFIX: &[u8] = &[0xff, b'S'];
@@ -348,6 +349,60 @@ async fn partitions_need_their_cluster_version() {
     assert_eq!(error_code(&cluster, PARTITIONS).await, "0A000");
     cluster.relay.set_version(ClusterVersion::PARTITIONS.0);
     rows(&cluster, PARTITIONS).await;
+}
+
+/// Keys whose hashes depend on the cluster version.
+const HASHED: &str = r#"
+    CREATE EXTENSION hstore;
+    CREATE TABLE h (c "char", s hstore) PARTITION BY HASH (c, s);
+    CREATE TABLE h0 PARTITION OF h FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+    CREATE TABLE h1 PARTITION OF h FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+    INSERT INTO h SELECT chr(96 + i)::"char", hstore('k', i::text) FROM generate_series(1, 12) i;
+"#;
+
+#[tokio::test]
+async fn hash_partitions_keep_the_hashes_of_their_cluster_version() {
+    let places = "SELECT string_agg(right(tableoid::regclass::text, 1), '' ORDER BY c) FROM h";
+    let mut all = Vec::new();
+    for (name, version) in [
+        ("hashes-1", ClusterVersion::PINNED_REGIONS),
+        ("hashes-2", ClusterVersion::FURTHER_OBJECTS),
+    ] {
+        if is_to_be_written(name) {
+            let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+            cluster.relay.set_version(version.0);
+            rows(&cluster, HASHED).await;
+            write_fixture(name, &cluster, rows(&cluster, places).await).await;
+        }
+        let (cluster, stored) = load(name).await;
+        let again = format!("WITH old AS (DELETE FROM h RETURNING *) INSERT INTO h TABLE old; {places}");
+        assert_eq!(rows(&cluster, &again).await, stored);
+        all.push(stored);
+    }
+    assert_ne!(all[0], all[1]);
+}
+
+#[tokio::test]
+async fn a_stored_detach_is_still_pending() {
+    if is_to_be_written("pending-detach") {
+        let mut sessions = Sessions::by_default().await;
+        let script = format!(
+            "a: {}
+            a: BEGIN; SELECT count(*) FROM sale => 4
+            b: SET lock_timeout = 100
+            b: ALTER TABLE east DETACH PARTITION east_old CONCURRENTLY => error 55P03",
+            PARTITIONS.replace('\n', " ")
+        );
+        sessions.run(&script).await;
+        write_fixture("pending-detach", &sessions.cluster(), Vec::new()).await;
+    }
+    let cluster = &load("pending-detach").await.0;
+    let state = "SELECT count(*) FROM sale; SELECT count(*) FROM east_old;
+        SELECT inhrelid::regclass FROM pg_inherits WHERE inhdetachpending;
+        SELECT tgname FROM pg_trigger WHERE tgrelid = 'east_old'::regclass";
+    assert_eq!(rows(cluster, state).await, ["3", "1", "east_old", "quiet"]);
+    rows(cluster, "ALTER TABLE east DETACH PARTITION east_old FINALIZE").await;
+    assert_eq!(rows(cluster, state).await, ["3", "1"]);
 }
 
 #[tokio::test]

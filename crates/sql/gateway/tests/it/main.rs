@@ -46,6 +46,7 @@ mod notifications;
 mod online;
 mod ordered_sequences;
 mod orphans;
+mod partition_loads;
 mod peers;
 mod plan_cache;
 mod plpgsql;

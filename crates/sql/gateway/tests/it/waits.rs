@@ -21,6 +21,7 @@ mod order;
 mod packed;
 mod partition_reads;
 mod partitions;
+mod pending_detach;
 mod publications;
 mod read_committed;
 mod release;

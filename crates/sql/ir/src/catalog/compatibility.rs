@@ -131,6 +131,7 @@ impl Table {
         table.comment = None;
         table.part_comments.clear();
         table.options.clear();
+        table.pending_detach = None;
         // A writer checks the versions of the partitions that it uses.
         if let Some(key) = &mut table.partition_key {
             key.revision = 0;
@@ -183,10 +184,13 @@ impl Catalog {
             return Compatibility::Incompatible;
         };
         let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
+        // Its rows are still those of its bound, and stay in it while its detach is pending (R36a).
+        let keeps_rows = old.partition_of == new.partition_of
+            || old.partition_of.is_some() && old.listed_place() == new.listed_place();
         // A migration may rename a table to stop its writers, and copy it in a later transaction.
         if is_named && (old.schema, &old.name) != (new.schema, &new.name)
             || old.storage != new.storage
-            || old.partition_of != new.partition_of
+            || !keeps_rows
             || old
                 .indexes
                 .iter()
@@ -341,7 +345,6 @@ fn has_same_entries(old: &Index, new: &Index) -> bool {
         replaces: old.replaces,
         is_constraint: old.is_constraint,
         is_primary: old.is_primary,
-        inherited_from: old.inherited_from,
         ..new.clone()
     };
     if old.replaces != new.replaces {
@@ -363,6 +366,7 @@ fn triggers_fit(old: &Table, new: &Table, writes: TableWrites) -> bool {
                 name: known.name.clone(),
                 enabled: known.enabled,
                 constraint: known.constraint.clone(),
+                inherited_from: known.inherited_from,
                 ..trigger.clone()
             };
             // Migrations drop and create a trigger to be repeatable.
@@ -385,6 +389,7 @@ fn triggers_fit(old: &Table, new: &Table, writes: TableWrites) -> bool {
 fn can_refit(mut old: Table, mut new: Table, writes: TableWrites) -> bool {
     for index in old.indexes.iter_mut().chain(&mut new.indexes) {
         index.is_replica_identity = false;
+        index.inherited_from = None;
     }
     let entries_fit = old.indexes.first() == new.indexes.first()
         && new.indexes.iter().all(|index| {
@@ -405,6 +410,7 @@ fn can_refit(mut old: Table, mut new: Table, writes: TableWrites) -> bool {
         disabled_keys: Vec::new(),
         triggers: Vec::new(),
         of_type: None,
+        partition_of: None,
         is_unlogged: false,
         replica_identity: None,
         owner: String::new(),

@@ -36,6 +36,7 @@ impl Catalog {
             terms.extend([Term::Uses(oid), Term::References(oid), Term::InSchema(oid)]);
             if carrier.as_table().is_some_and(Table::is_partitioned) {
                 partitions.extend(self.partitions(oid).into_iter().map(|table| table.oid));
+                terms.insert(Term::PendingDetach(oid));
             }
             let types = std::iter::once(oid).chain(carrier.stored_array());
             pending.extend(types.map(Term::UsesType).flat_map(search));

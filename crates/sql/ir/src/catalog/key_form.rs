@@ -42,21 +42,34 @@ impl KeyForm {
 
     /// Removes the spaces that the key leaves out.
     pub fn unpad(&self, value: &mut Datum) {
-        self.unpadded.iter().for_each(|path| unpad(value, path));
+        self.unpadded
+            .iter()
+            .for_each(|path| change_fields(value, path, unpad));
     }
 }
 
-fn unpad(value: &mut Datum, path: &[usize]) {
+fn unpad(value: &mut Datum) {
+    if let Datum::Text(text) = value
+        && text.ends_with(' ')
+    {
+        *text = text.trim_end_matches(' ').into();
+    }
+}
+
+/// Changes the fields at a path, in all elements of the arrays on the way.
+pub(super) fn change_fields(value: &mut Datum, path: &[usize], change: fn(&mut Datum)) {
     match (value, path) {
-        (Datum::Text(text), []) if text.ends_with(' ') => *text = text.trim_end_matches(' ').into(),
         (Datum::Array(array), _) => {
             let elements = &mut std::sync::Arc::make_mut(array).values;
-            elements.iter_mut().for_each(|element| unpad(element, path));
+            elements
+                .iter_mut()
+                .for_each(|element| change_fields(element, path, change));
         }
+        (field, []) => change(field),
         (Datum::Record(record), [position, rest @ ..]) => {
             let mut fields = record.to_vec();
             if let Some(field) = fields.get_mut(*position) {
-                with_stack(|| unpad(field, rest));
+                with_stack(|| change_fields(field, rest, change));
             }
             *record = record.with_values(fields);
         }

@@ -12,17 +12,21 @@
 //! and row trigger of the parent has a counterpart there, which names it as `inherited_from`.
 
 mod bound;
+mod pending;
 mod pruning;
+mod references;
 mod tree;
 
 use meridian_sql_functions::collation::SORT_KEY;
-use meridian_sql_functions::hashes::partition_hash;
+use meridian_sql_functions::hashes::{as_hashed, partition_hash};
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 use serde::{Deserialize, Serialize};
 
 pub use self::bound::{Bound, BoundValue, RangeValue};
+pub use self::pending::PendingDetach;
 pub use self::pruning::Allowed;
-use super::{Catalog, IndexColumn, Table};
+use super::key_form::change_fields;
+use super::{Catalog, FieldPath, IndexColumn, Table};
 use crate::expr::{Expr, Kind};
 
 /// PARTITION BY.
@@ -57,6 +61,10 @@ pub struct KeyPart {
     /// The collation that orders its ranges, unless their bytes do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordered_by: Option<String>,
+    /// The fields of type `"char"` or `hstore` that have PostgreSQL's hashes. A key from before
+    /// cluster version 21 names none, and hashes their stored bytes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub converted: Vec<FieldPath>,
 }
 
 /// PARTITION OF.
@@ -129,6 +137,9 @@ impl PartitionKey {
         let mut values = values.to_vec();
         for (part, value) in self.parts.iter().zip(&mut values) {
             part.key.form.unpad(value);
+            for path in &part.converted {
+                change_fields(value, path, as_hashed);
+            }
         }
         partition_hash(&values)
     }

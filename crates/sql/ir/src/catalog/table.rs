@@ -3,7 +3,7 @@
 use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
-use super::partition::{PartitionKey, PartitionOf};
+use super::partition::{PartitionKey, PartitionOf, PendingDetach};
 use super::stored::is_false;
 use super::{Check, Column, ForeignKey, Index, Materialized, RowSecurity, stored_name};
 use crate::acl::Acl;
@@ -81,6 +81,9 @@ pub struct Table {
     /// PARTITION OF.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition_of: Option<Box<PartitionOf>>,
+    /// Instead of that, while DETACH PARTITION … CONCURRENTLY is pending.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_detach: Option<Box<PendingDetach>>,
 }
 
 /// A comment on an index or a constraint of a table.

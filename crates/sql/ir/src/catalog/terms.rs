@@ -41,6 +41,8 @@ pub(super) enum Term {
     References(Oid),
     /// The parent of a partition, and a [slot](super::partition::Bound::slots) of its bound.
     Partition(Oid, Vec<u8>),
+    /// The parent of a partition whose detach is pending.
+    PendingDetach(Oid),
     /// The parent of a partition that is partitioned itself.
     Subpartitioned(Oid),
     /// The parent of a partition with a BEFORE trigger for rows that it has not inherited.
@@ -63,6 +65,7 @@ pub(super) enum Group {
     /// Composite types, domains and range types.
     Types,
     Domains,
+    Partitioned,
     /// Tables with an inverted index, whose operator classes may be those of extensions.
     Inverted,
     /// Enums to which the open transaction has added labels.
@@ -96,6 +99,13 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
             terms.extend([Term::Relation(name, schema), Term::Storage(table.storage)]);
             terms.extend(table.constraints().map(|(name, _)| constraint(name)));
             terms.extend(table.foreign_keys.iter().map(|key| Term::References(key.to)));
+            terms.extend(table.is_partitioned().then_some(Term::Group(Group::Partitioned)));
+            terms.extend(
+                table
+                    .pending_detach
+                    .iter()
+                    .map(|it| Term::PendingDetach(it.of.parent)),
+            );
             if let Some(of) = &table.partition_of {
                 terms.extend(
                     of.bound

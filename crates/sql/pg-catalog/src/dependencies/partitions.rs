@@ -7,7 +7,10 @@ use super::{Collector, Dependency, Kind, Target};
 /// The part of a partitioned table for which a part of one of its partitions stands.
 pub fn inherited_from(catalog: &Catalog, part: Target) -> Option<Target> {
     let table = catalog.table(part.object(catalog)?)?;
-    let parent = catalog.parent_of(table)?;
+    let parent = catalog.table(table.listed_parent()?)?;
+    if table.pending_detach.is_some() {
+        return formerly_inherited_from(table, parent, part);
+    }
     let index = |oid| {
         table
             .indexes
@@ -46,6 +49,24 @@ pub fn inherited_from(catalog: &Catalog, part: Target) -> Option<Target> {
         | Target::Query(_)
         | Target::Extension(_) => return None,
     })
+}
+
+/// The same while the detach of a table is pending. Its columns and checks are its own by then.
+fn formerly_inherited_from(table: &Table, parent: &Table, part: Target) -> Option<Target> {
+    let (Target::Index(oid) | Target::Trigger(_, oid) | Target::Constraint(_, oid)) = part else {
+        return None;
+    };
+    let whole = table.formerly_inherited_from(oid)?;
+    match part {
+        Target::Trigger(..) => {
+            let exists = parent.triggers.iter().any(|trigger| trigger.oid == whole);
+            exists.then_some(Target::Trigger(parent.oid, whole))
+        }
+        Target::Constraint(..) if parent.constraints().any(|(_, known)| known == whole) => {
+            Some(Target::Constraint(parent.oid, whole))
+        }
+        _ => (parent.indexes.iter().any(|index| index.oid == whole)).then_some(Target::Index(whole)),
+    }
 }
 
 /// What `pg_depend` shows of an inherited part: the parent's part and the partition, with their
@@ -88,7 +109,9 @@ impl Collector<'_> {
             }
             self.uses(own, &others, Kind::Normal);
         }
-        let Some(parent) = table.parent() else { return };
+        let Some(parent) = table.listed_parent() else {
+            return;
+        };
         self.add(own, Target::Object(parent), Kind::Automatic);
         let columns = table.visible().map(|column| Target::Column(table.oid, column.id));
         let indexes = table.shown_indexes().map(|index| Target::Index(index.oid));

@@ -41,7 +41,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         |env, scope| for (constraint, index, column) in key_columns(env, scope);
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(constraint.table.schema),
-        constraint_name: name = constraint.name,
+        constraint_name: name = &*constraint.name,
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(constraint.table.schema),
         table_name: name = &constraint.table.name,
@@ -59,7 +59,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         column_name: name = &column.name,
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(constraint.table.schema),
-        constraint_name: name = constraint.name,
+        constraint_name: name = &*constraint.name,
     },
     relation! {
         INFORMATION_SCHEMA.constraint_table_usage = 13305,
@@ -71,7 +71,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         table_name: name = &table.name,
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(constraint.table.schema),
-        constraint_name: name = constraint.name,
+        constraint_name: name = &*constraint.name,
     },
     relation! {
         INFORMATION_SCHEMA.referential_constraints = 13339,
@@ -79,7 +79,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         |env, scope| for (constraint, key, unique) in foreign_keys(env, scope);
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(constraint.table.schema),
-        constraint_name: name = constraint.name,
+        constraint_name: name = &*constraint.name,
         unique_constraint_catalog: name = unique.map(|_| &env.context.database),
         unique_constraint_schema: name = unique.map(|(table, _)| env.catalog.schema_name(table.schema)),
         unique_constraint_name: name = unique.map(|(_, index)| &index.name),
@@ -89,29 +89,28 @@ pub(crate) static RELATIONS: &[Relation] = &[
     },
 ];
 
-#[derive(Clone, Copy)]
 enum Listed<'a> {
     Declared(Constraint<'a>),
     NotNull(&'a Column),
 }
 
 impl<'a> Listed<'a> {
-    fn declared(self) -> Option<Constraint<'a>> {
+    fn declared(&self) -> Option<&Constraint<'a>> {
         match self {
             Self::Declared(found) => Some(found),
             Self::NotNull(_) => None,
         }
     }
 
-    fn is_check(self) -> bool {
+    fn is_check(&self) -> bool {
         self.declared().is_none_or(|found| found.check().is_some())
     }
 
-    fn initially_deferred(self) -> Option<bool> {
+    fn initially_deferred(&self) -> Option<bool> {
         self.declared()?.initially_deferred()
     }
 
-    fn nulls_distinct(self, env: &'a Env) -> Option<bool> {
+    fn nulls_distinct(&self, env: &'a Env) -> Option<bool> {
         Some(
             !self
                 .declared()
@@ -121,7 +120,7 @@ impl<'a> Listed<'a> {
         )
     }
 
-    fn clause(self, env: &Env) -> String {
+    fn clause(&self, env: &Env) -> String {
         match self {
             Self::Declared(found) => found.clauses(env, false),
             Self::NotNull(column) => format!("{} IS NOT NULL", column.name),
@@ -146,8 +145,9 @@ fn checks(env: &Env, scope: &Scope) -> Vec<(Oid, String, String)> {
 }
 
 /// The standard has no exclusion constraints.
-fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
-    constraints::of_table(table).filter(|found| !found.is_exclusion())
+fn of_table<'a>(env: &'a Env, table: &'a Table) -> impl Iterator<Item = Constraint<'a>> {
+    let declared = constraints::of_table(table).filter(|found| !found.is_exclusion());
+    declared.chain(constraints::derived(env, Some(table)))
 }
 
 fn tables<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> impl Iterator<Item = &'a Table> {
@@ -163,8 +163,8 @@ fn with_not_null<'a>(
 ) -> impl Iterator<Item = (&'a Table, String, Listed<'a>)> {
     let mut all = Vec::new();
     for table in tables(env, scope, needed) {
-        let declared = of_table(table).filter(|found| found.kind().0 != "t");
-        all.extend(declared.map(|found| (table, found.name.to_owned(), Listed::Declared(found))));
+        let declared = of_table(env, table).filter(|found| found.kind().0 != "t");
+        all.extend(declared.map(|found| (table, found.name.to_string(), Listed::Declared(found))));
         for column in table.visible().filter(|column| column.not_null) {
             all.push((
                 table,
@@ -178,13 +178,13 @@ fn with_not_null<'a>(
 
 fn key_columns<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Constraint<'a>, usize, &'a Column)> {
     let keys = tables(env, scope, FOR_COLUMNS)
-        .flat_map(of_table)
+        .flat_map(|table| of_table(env, table))
         .filter(|found| found.check().is_none());
     keys.flat_map(|key| {
         key.columns(env)
             .into_iter()
             .enumerate()
-            .filter_map(move |(index, id)| Some((key, index, key.table.column(id)?)))
+            .filter_map(move |(index, id)| Some((key.clone(), index, key.table.column(id)?)))
     })
 }
 
@@ -204,7 +204,7 @@ fn referenced_position(env: &Env, constraint: &Constraint<'_>, index: usize) -> 
 fn used_tables<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Constraint<'a>, &'a Table)> {
     let declared = scope
         .tables(&env.catalog)
-        .flat_map(of_table)
+        .flat_map(|table| of_table(env, table))
         .filter(|found| found.kind().0 != "t");
     declared.filter_map(|found| {
         let table = env
@@ -223,24 +223,20 @@ fn used_columns<'a>(
             .foreign_key()
             .map_or_else(|| found.columns(env), |key| key.to_columns.clone());
         ids.into_iter()
-            .filter_map(move |id| Some((found, table, table.column(id)?)))
+            .filter_map(move |id| Some((found.clone(), table, table.column(id)?)))
     })
 }
 
 fn foreign_keys<'a>(
     env: &'a Env,
     scope: &Scope,
-) -> impl Iterator<Item = (Constraint<'a>, &'a ForeignKey, Option<(&'a Table, &'a Index)>)> {
+) -> impl Iterator<Item = (Constraint<'a>, ForeignKey, Option<(&'a Table, &'a Index)>)> {
     tables(env, scope, BEYOND_SELECT)
-        .flat_map(of_table)
+        .flat_map(|table| of_table(env, table))
         .filter_map(|found| {
-            let key = found.foreign_key()?;
-            Some((
-                found,
-                key,
-                env.catalog
-                    .table(key.to)
-                    .zip(found.index(env).filter(|index| index.is_constraint)),
-            ))
+            let key = found.foreign_key()?.clone();
+            let unique = found.index(env).filter(|index| index.is_constraint);
+            let unique = env.catalog.table(key.to).zip(unique);
+            Some((found, key, unique))
         })
 }

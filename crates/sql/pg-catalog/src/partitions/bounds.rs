@@ -15,7 +15,9 @@ const OF_PARTITION: &str = "-- bound of ";
 
 /// What stands for PostgreSQL's node tree. The text of a bound depends on the session's settings.
 pub(crate) fn node_tree(table: &Table) -> Option<String> {
-    table.bound().map(|_| format!("{OF_PARTITION}{}", table.oid))
+    table
+        .listed_place()
+        .map(|_| format!("{OF_PARTITION}{}", table.oid))
 }
 
 /// The clause for a [`node_tree`]. `None`: it is another tree.
@@ -23,7 +25,8 @@ pub(crate) fn shown_tree(env: &Env, tree: &str) -> Option<SqlResult<Datum>> {
     let table = env
         .catalog
         .table(Oid(tree.strip_prefix(OF_PARTITION)?.parse().ok()?));
-    let found = table.and_then(|table| Some((Key::of(env, env.catalog.parent_of(table)?)?, table.bound()?)));
+    let place = table.and_then(Table::listed_place);
+    let found = place.and_then(|of| Some((Key::of(env, env.catalog.table(of.parent)?)?, &of.bound)));
     Some(found.map_or(Ok(Datum::Null), |(key, bound)| key.clause(bound).map(Datum::text)))
 }
 
@@ -39,9 +42,9 @@ pub fn lasting_partition_condition(env: &Env, table: &Table) -> SqlResult<Option
 
 fn condition_of(env: &Env, table: &Table, counts: fn(&Key<'_>) -> bool) -> SqlResult<Option<String>> {
     let (mut all, mut below) = (Vec::new(), table);
-    for parent in env.catalog.ancestors(table) {
-        if let Some((key, bound)) = Key::of(env, parent).filter(counts).zip(below.bound()) {
-            all = [key.conditions(bound)?, all].concat();
+    for parent in env.catalog.listed_ancestors(table) {
+        if let Some((key, of)) = Key::of(env, parent).filter(counts).zip(below.listed_place()) {
+            all = [key.conditions(&of.bound)?, all].concat();
         }
         below = parent;
     }

@@ -103,12 +103,16 @@ impl TransactionState {
             .without_overlay()
             .unwrap_or_else(|| self.before.clone());
         self.refined.has_met_changes = true;
+        let orphaning = self.orphaning_uses(latest);
         let renamed = LazyCell::new(|| with_names_of(&before, latest));
         self.scope.locks.compare_uses(|used| {
             let storage = used.lock.storage;
             let Some(table) = before.table_stored_at(storage) else {
                 return Compatibility::Unchanged;
             };
+            if orphaning.contains(&storage) {
+                return Compatibility::Incompatible;
+            }
             let writes = (used.lock.mode == LockMode::RowExclusive).then(|| match table.is_partitioned() {
                 true => writes_below(&self.scope.locks.uses(), &before, table),
                 false => used.writes,

@@ -118,6 +118,21 @@ fn is_row_by_row(plan: &Plan) -> bool {
         .is_some_and(|modify| modify.mode == WriteMode::RowByRow)
 }
 
+/// The same for the routines in the constraints of partitions, which the plan does not know.
+fn have_observers(leaves: &[&Table], frame: &Frame) -> SqlResult<bool> {
+    let (env, definitions) = (&frame.env, frame.run.session.definitions);
+    for leaf in leaves.iter().filter(|leaf| !leaf.checks.is_empty()) {
+        let rules = definitions.rules(leaf, env)?;
+        if rules
+            .conditions()
+            .any(|condition| env.catalog.calls_observer(condition))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn has_into(query: &ast::Query) -> bool {
     matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some())
 }
@@ -411,6 +426,7 @@ impl EngineSession {
             held: (frame.run.memory.hold(), frame.run.memory.hold()),
             line: 0,
             count: 0,
+            given: 0,
             has_begun: false,
             has_ended: false,
             refusal,
@@ -439,6 +455,15 @@ impl EngineSession {
         // Its routines would use the former storage, and a replay would not repeat their writes.
         if is_row_by_row(&copy.plan) {
             copy.target = (!is_large).then_some(target);
+            return Ok(());
+        }
+        if target.table.is_partitioned() && is_large {
+            let (catalog, frame) = (open.catalog.clone(), &mut copy.frame);
+            let leaves = catalog.leaves(&target.table);
+            if !copy.has_triggers && !have_observers(&leaves, frame)? {
+                open.begin_bulk_loads(&leaves).await?;
+                Arc::make_mut(&mut frame.env).catalog = open.catalog.clone();
+            }
             return Ok(());
         }
         let Some(table) = open.begin_bulk_load(&target.table, is_large).await? else {
@@ -507,11 +532,15 @@ impl EngineSession {
         let (Some(copy), Some(open)) = (&self.copy, &self.open) else {
             return false;
         };
+        let is_shared = |table: &Table| {
+            let leaves = open.catalog.leaves(table);
+            leaves.iter().any(|leaf| open.is_open_to_others(leaf.storage))
+        };
         open.is_read_committed()
             && copy
                 .plan
                 .main_modify()
-                .is_some_and(|modify| open.is_open_to_others(modify.table.storage))
+                .is_some_and(|modify| is_shared(&modify.table))
     }
 
     /// Writes the rows that were read. `false`: a duplicate has changed, so they are unwritten
@@ -522,7 +551,7 @@ impl EngineSession {
         // A flat copy spares a large load one allocation for each row.
         let values: Vec<Datum> = copy.rows.concat();
         let widths: Vec<usize> = copy.rows.iter().map(Vec::len).collect();
-        let (count, before) = (copy.count, open.before.clone());
+        let (counts, before) = ((copy.count, copy.given), open.before.clone());
         let written = match copy.write().await {
             Err(error) if error.code == state::UNIQUE_VIOLATION => {
                 let is_shared = |storage| open.is_open_to_others(storage);
@@ -545,7 +574,7 @@ impl EngineSession {
             .into_iter()
             .map(|width| values.by_ref().take(width).collect())
             .collect();
-        copy.count = count;
+        (copy.count, copy.given) = counts;
         Ok(false)
     }
 

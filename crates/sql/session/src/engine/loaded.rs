@@ -14,6 +14,9 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use super::transaction::TransactionState;
 
+/// Each load begins with a commit of its own, even if its partition gets no row.
+const MAX_LOADED_PARTITIONS: usize = 64;
+
 /// The rows that a COPY has bulk-loaded.
 #[derive(Clone)]
 pub(super) struct Loaded {
@@ -83,6 +86,17 @@ impl TransactionState {
             Some(storage) => self.move_to_storage(table, storage).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// The same for the leaves of a partitioned table, if the transaction has created or emptied
+    /// them all. The catalog then has their new storage.
+    pub(super) async fn begin_bulk_loads(&mut self, leaves: &[&Table]) -> SqlResult<()> {
+        if leaves.len() <= MAX_LOADED_PARTITIONS && !leaves.iter().any(|leaf| self.is_shared(leaf)) {
+            for leaf in leaves {
+                self.begin_bulk_load(leaf, false).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether other transactions can write the table under its current storage id.

@@ -13,7 +13,7 @@ use meridian_sql_types::session::{Execution, Prepared, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::detaching::concurrent_detachment;
+use super::detaching::{concurrent_detachment, detachment};
 use super::frame::Frame;
 use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
@@ -50,8 +50,8 @@ impl Issuer<'_> {
             session.transaction().await?;
             session.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
         }
-        if let Some(names) = concurrent_detachment(ddl) {
-            Box::pin(session.outlast_users_of_partition(names)).await?;
+        if let Some((names, mode)) = detachment(ddl) {
+            Box::pin(session.before_detach(names, mode)).await?;
         }
         let before = session.open.as_ref().map(|open| open.catalog.clone());
         let execution = session.run_change(prepared, params).await?;
@@ -59,6 +59,9 @@ impl Issuer<'_> {
             && let Some(open) = &session.open
         {
             session.cursors.check_tables(ddl, &before, &open.catalog, tag)?;
+        }
+        if let Some(names) = concurrent_detachment(ddl) {
+            Box::pin(session.complete_detach(names)).await?;
         }
         Ok(execution)
     }

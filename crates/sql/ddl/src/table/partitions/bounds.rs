@@ -173,7 +173,9 @@ impl Ddl<'_> {
                 ),
             );
         }
-        let Some(other) = self.catalog.overlapping_partition(parent.oid, bound) else {
+        let overlaps = |table: &&Table| table.listed_place().is_some_and(|of| of.bound.overlaps(bound));
+        let pending = self.catalog.pending_partition(parent.oid).filter(overlaps);
+        let Some(other) = self.catalog.overlapping_partition(parent.oid, bound).or(pending) else {
             return Ok(());
         };
         Err(invalid(match bound {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::partition::{KeyPart, PartitionKey, Strategy};
-use meridian_sql_ir::catalog::{Index, IndexColumn, Table};
+use meridian_sql_ir::catalog::{FieldPath, Index, IndexColumn, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, IndexKey};
@@ -107,8 +107,24 @@ impl Ddl<'_> {
         let collation = collation.filter(|_| strategy == Strategy::Range && !is_bytewise);
         Ok(KeyPart {
             ordered_by: collation.map(|collation| collation.name().to_owned()),
+            converted: self.converted_fields(strategy, value.ty.oid)?,
             key,
         })
+    }
+
+    /// [`KeyPart::converted`] for values of this type.
+    fn converted_fields(&self, strategy: Strategy, ty: Oid) -> SqlResult<Vec<FieldPath>> {
+        if strategy != Strategy::Hash || !Feature::WholePartitions.is_enabled(&*self.run.txn) {
+            return Ok(Vec::new());
+        }
+        let is_converted = |ty: Oid| matches!(ty.element().unwrap_or(ty), Oid::CHAR | Oid::HSTORE);
+        if is_converted(ty) {
+            return Ok(vec![FieldPath::new()]);
+        }
+        let fields = self
+            .catalog
+            .nested_fields(ty, &|field| is_converted(field.ty.oid))?;
+        Ok(fields.into_iter().map(|(path, _)| path).collect())
     }
 
     /// A part of a partition key, over the row of its table.

@@ -250,6 +250,7 @@ impl Ddl<'_> {
         action: &TableAction,
         only: bool,
     ) -> SqlResult<()> {
+        self.refuse_derived_key(table, action)?;
         if let Some(parent) = self.catalog.parent_of(table) {
             check_in_partition(table, parent, action)?;
         }

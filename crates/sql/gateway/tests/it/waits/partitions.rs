@@ -309,6 +309,7 @@ async fn a_writer_that_is_older_than_the_constraint_stores_no_row_outside_the_bo
 }
 
 const DETACH_3: &str = "ALTER TABLE p DETACH PARTITION p3 CONCURRENTLY";
+const FINALIZE_3: &str = "ALTER TABLE p DETACH PARTITION p3 FINALIZE";
 
 #[tokio::test]
 async fn a_concurrent_detachment_outlasts_the_snapshots_that_have_used_the_parent() {
@@ -320,7 +321,13 @@ async fn a_concurrent_detachment_outlasts_the_snapshots_that_have_used_the_paren
         "UPDATE p3 SET v = 1",
         "PREPARE q AS INSERT INTO p VALUES (4, 0)",
     ] {
-        let script = format!("a: BEGIN; {usage}\nb: {DETACH_3} => error 55P03\na: ROLLBACK");
+        let script = format!(
+            "a: BEGIN; {usage}
+            b: {DETACH_3} => error 55P03
+            b: {FINALIZE_3} => error 55P03
+            a: ROLLBACK
+            b: {FINALIZE_3}; ALTER TABLE p ATTACH PARTITION p3 FOR VALUES IN (3, 4)"
+        );
         sessions.run(&script).await;
     }
     let script = format!("b: RESET lock_timeout\na: BEGIN; {NO_REPLAY}; SELECT count(*) FROM p => 2");
@@ -358,7 +365,7 @@ async fn a_concurrent_detachment_shows_whom_it_outlasts() {
     sessions.run(&script).await;
     let count = "SELECT count(*) FROM pg_locks WHERE locktype = 'virtualxid'";
     eventually(sessions.client("a"), count, "0").await;
-    let script = format!("b: {DETACH_3} => waits\nc: COMMIT\nb resumes\nb: {count} => 0");
+    let script = format!("b: {FINALIZE_3} => waits\nc: COMMIT\nb resumes\nb: {count} => 0");
     sessions.run(&script).await;
 }
 

@@ -9,6 +9,8 @@
 //!
 //! The key of a row is a *point*, which is encoded like an end and so compares with the slots.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 pub(super) const MIN: u8 = 0;
@@ -70,6 +72,26 @@ impl Bound {
             Self::Range { from, to: _ } => vec![end(from)],
             Self::Hash { modulus, remainder } => vec![hash_slot(*modulus, *remainder)],
         }
+    }
+
+    /// Whether a row could belong to both bounds of one key.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        if let Some((own, theirs)) = self.ends().zip(other.ends()) {
+            return own.0 < theirs.1 && theirs.0 < own.1;
+        }
+        if let (
+            Self::Hash { modulus, remainder },
+            Self::Hash {
+                modulus: theirs,
+                remainder: rest,
+            },
+        ) = (self, other)
+        {
+            let step = modulus.min(theirs);
+            return remainder % step == rest % step;
+        }
+        let slots = BTreeSet::from_iter(self.slots());
+        other.slots().iter().any(|slot| slots.contains(slot))
     }
 
     /// The encoded ends, if it is a range.

@@ -84,8 +84,7 @@ impl EngineSession {
             }
             open.log.steps.push(step);
         }
-        let run = (!open.is_read_committed()).then(|| open.as_table_user());
-        self.context.backend.begin_transaction(run);
+        self.context.backend.begin_transaction(open.as_table_user());
         self.open = Some(open);
         Ok(())
     }

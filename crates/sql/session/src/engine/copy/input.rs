@@ -57,6 +57,8 @@ pub(in crate::engine) struct CopyIn {
     pub(super) held: (Held, Held),
     pub(super) line: u64,
     pub(super) count: u64,
+    /// How many rows it has handed to the plan, which may have skipped some.
+    pub(super) given: u64,
     /// Whether the header of the binary format was read.
     pub(super) has_begun: bool,
     pub(super) has_ended: bool,
@@ -108,7 +110,9 @@ impl CopyIn {
         self.bytes = 0;
         let given = rows.len() as u64;
         self.frame.run.set_input(rows);
-        ExecutionContext::drain(self.frame.run.rows(&self.plan, self.frame.env.clone())).await?;
+        let drained = ExecutionContext::drain(self.frame.run.rows(&self.plan, self.frame.env.clone())).await;
+        drained.map_err(|error| self.at_refused_row(error))?;
+        self.given += given;
         let written = self.frame.run.affected.load(Ordering::Relaxed);
         self.count += written;
         self.frame.env.context.progress.update(|shown| {
@@ -213,13 +217,22 @@ impl CopyIn {
         }
     }
 
+    /// Names the line that is being read.
     fn at(&self, error: SqlError) -> SqlError {
-        let position = format!("COPY {}, line {}", self.table, self.line + 1);
-        let detail = error
-            .detail
-            .clone()
-            .map_or_else(|| position.clone(), |detail| format!("{detail} {position}"));
-        error.detail(detail)
+        self.at_line(error, self.line + 1)
+    }
+
+    /// Names the line of the row that the plan has refused. WHERE hides which one that is.
+    fn at_refused_row(&self, error: SqlError) -> SqlError {
+        let header = u64::from(self.format.header != Header::Absent);
+        match self.frame.run.refused_row.lock().take() {
+            Some(at) if !self.has_filter => self.at_line(error, header + self.given + at as u64 + 1),
+            _ => error,
+        }
+    }
+
+    fn at_line(&self, error: SqlError, line: u64) -> SqlError {
+        error.within(&format!("COPY {}, line {line}", self.table))
     }
 
     fn check_header(&self, line: &str) -> SqlResult<()> {

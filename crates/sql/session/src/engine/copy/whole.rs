@@ -24,7 +24,7 @@ impl CopyIn {
 
     /// Writes the spooled rows, and then the last ones. Runs the checks and the AFTER triggers.
     async fn write_all(&mut self, spooled: Option<Arc<SharedRows>>, last: Vec<Row>) -> SqlResult<()> {
-        self.count = 0;
+        (self.count, self.given) = (0, 0);
         self.frame.env.context.progress.update(|shown| shown.excluded = 0);
         if let Some(mut batches) = spooled.map(SharedRows::rows) {
             while let Some(batch) = batches.try_next().await? {

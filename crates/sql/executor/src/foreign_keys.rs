@@ -21,7 +21,7 @@ use super::ExecutionContext;
 use super::duplicates::{shown, violation};
 use super::key_types::KeyTypes;
 use super::locks::{Place, has_firm_locks};
-use super::parents::{CHUNK, referenced_keys};
+use super::parents::{CHUNK, parent_key, referenced_keys};
 use super::referring::{Search, Source};
 use super::rows::row_key;
 use super::sort::HashKey;
@@ -353,10 +353,11 @@ impl ExecutionContext {
         if has_firm_locks(&env.context) {
             Box::pin(self.note_referring(child, &search, env)).await?;
         }
-        let name = env.catalog.name_of_reference(child, key, parent.oid);
+        let leaf = parent_key(parent, key, gone, env)?.map_or(parent, |(leaf, ..)| leaf);
+        let name = env.catalog.name_of_reference(child, key, leaf.oid);
         let what = format!(
             "update or delete on table \"{}\" violates foreign key constraint \"{name}\" on table \"{}\"",
-            parent.name, child.name
+            leaf.name, child.name
         );
         let detail = format!(
             "{} is still referenced from table \"{}\".",

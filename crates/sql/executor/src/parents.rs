@@ -350,7 +350,7 @@ fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wa
 
 /// Where the row must be that a foreign key means: its table or partition, the position of the
 /// index, and the key. `None`: no row can have these values.
-fn parent_key<'a>(
+pub(crate) fn parent_key<'a>(
     root: &'a Table,
     key: &ForeignKey,
     wanted: &Row,

@@ -315,6 +315,13 @@ impl Ddl<'_> {
                             partition.name
                         );
                         error.names.get_or_insert_default().constraint = Some(key);
+                        error.detail = error.detail.as_deref().and_then(|detail| {
+                            let (values, _) = detail.rsplit_once(" is not present in table ")?;
+                            Some(format!(
+                                "{values} is still referenced from table \"{}\".",
+                                child.name
+                            ))
+                        });
                         error.hint("Delete or change the rows that refer to the partition first.")
                     }
                     _ => error,

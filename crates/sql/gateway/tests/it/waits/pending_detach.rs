@@ -149,19 +149,20 @@ async fn a_detach_follows_a_rename_and_reports_a_removal_during_its_wait() {
 async fn below_cluster_version_21_a_detach_waits_first_and_is_never_pending() {
     let mut sessions = Sessions::relayed().await;
     sessions.cluster().relay.set_version(20);
+    // These nodes cannot ask each other, so the sessions that meet are those of one node.
     let script = format!(
         "{PLAIN}
-        {}
-        c: SELECT count(*) FROM p => 2
-        c: {FINALIZE} => error 55000
         a: BEGIN; {NO_REPLAY}; INSERT INTO p VALUES (4, 0)
-        b: {DETACH} => waits
-        c: SELECT count(*) FROM p => 2
+        c: SET lock_timeout = 20
+        c: {DETACH} => error 55P03
+        c: {FINALIZE} => error 55000
+        c: RESET lock_timeout
+        c: {DETACH} => waits
+        b: SELECT count(*) FROM p => 2
         a: COMMIT
-        b resumes
-        c: SELECT count(*) FROM p; SELECT count(*) FROM p3 => 1 2
-        c: SELECT relispartition FROM pg_class WHERE relname = 'p3' => f",
-        interrupted()
+        c resumes
+        b: SELECT count(*) FROM p; SELECT count(*) FROM p3 => 1 2
+        b: SELECT relispartition FROM pg_class WHERE relname = 'p3' => f"
     );
     sessions.run(&script).await;
 }

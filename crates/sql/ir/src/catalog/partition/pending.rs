@@ -70,8 +70,8 @@ impl Catalog {
 
     /// The [`Table::listed_parent`] of a table, that of the parent, and so on.
     pub fn listed_ancestors<'a>(&'a self, table: &Table) -> impl Iterator<Item = &'a Table> + use<'a> {
-        let parent = |table: &Table| self.table(table.listed_parent()?);
-        std::iter::successors(parent(table), move |table| self.table(table.listed_parent()?))
+        let parent = table.listed_parent().and_then(|oid| self.table(oid));
+        std::iter::successors(parent, |table| self.table(table.listed_parent()?))
     }
 
     /// The ancestors of one of its tables that are none in a later catalog.

@@ -161,6 +161,7 @@ mod tests {
         KeyPart {
             key: IndexColumn::new(1),
             ordered_by: None,
+            converted: Vec::new(),
         }
     }
 

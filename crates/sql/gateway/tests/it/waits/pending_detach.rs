@@ -114,6 +114,23 @@ async fn no_reference_to_a_pending_partition_commits() {
 }
 
 #[tokio::test]
+async fn a_detach_validates_a_foreign_key_that_commits_first() {
+    for setup in [PLAIN, NESTED] {
+        let script = format!(
+            "{setup}; CREATE TABLE r (k int); INSERT INTO r VALUES (3)
+            a: SET meridian.read_committed = on
+            a: BEGIN; ALTER TABLE r ADD FOREIGN KEY (k) REFERENCES p
+            b: {DETACH} => waits
+            a: COMMIT
+            b resumes => error 23503
+            c: {PENDING}"
+        );
+        by_default(&script).await;
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn the_foreign_keys_of_a_pending_partition_keep_their_rows() {
     let script = format!(
         "{PLAIN}; ALTER TABLE p ADD FOREIGN KEY (v) REFERENCES t ON UPDATE CASCADE

@@ -288,8 +288,9 @@ impl Ddl<'_> {
         let old = self.named_partition(parent, name)?;
         self.check_detachable(parent, &old, mode)?;
         self.refuse_pending_checks(&old, "ALTER TABLE")?;
-        if old.pending_detach.is_none() {
-            self.begin_detach(parent.oid, &old, mode).await?;
+        match old.pending_detach {
+            Some(_) => self.stop_older_writers(&old).await?,
+            None => self.begin_detach(parent.oid, &old, mode).await?,
         }
         match self.leaves_pending(mode) {
             true => Ok(()),

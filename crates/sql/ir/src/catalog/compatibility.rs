@@ -131,7 +131,6 @@ impl Table {
         table.comment = None;
         table.part_comments.clear();
         table.options.clear();
-        table.pending_detach = None;
         // A writer checks the versions of the partitions that it uses.
         if let Some(key) = &mut table.partition_key {
             key.revision = 0;
@@ -184,9 +183,8 @@ impl Catalog {
             return Compatibility::Incompatible;
         };
         let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
-        // Its rows are still those of its bound, and stay in it while its detach is pending (R36a).
-        let keeps_rows = old.partition_of == new.partition_of
-            || old.partition_of.is_some() && old.listed_place() == new.listed_place();
+        // A partition keeps the rows of its bound until its detach is complete (R36a).
+        let keeps_rows = old.listed_place() == new.listed_place();
         // A migration may rename a table to stop its writers, and copy it in a later transaction.
         if is_named && (old.schema, &old.name) != (new.schema, &new.name)
             || old.storage != new.storage
@@ -411,6 +409,7 @@ fn can_refit(mut old: Table, mut new: Table, writes: TableWrites) -> bool {
         triggers: Vec::new(),
         of_type: None,
         partition_of: None,
+        pending_detach: None,
         is_unlogged: false,
         replica_identity: None,
         owner: String::new(),

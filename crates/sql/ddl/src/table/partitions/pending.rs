@@ -108,6 +108,16 @@ impl Ddl<'_> {
         self.validate_without(old, parent).await
     }
 
+    /// Fails those that a pending detach has spared. A writer that names a former ancestor checks
+    /// only that and its leaves, so it would store rows in a table that is no partition (R36a).
+    pub(super) async fn stop_older_writers(&mut self, pending: &Table) -> SqlResult<()> {
+        let revision = self.oid().await?.0;
+        for leaf in self.leaves_of(pending) {
+            self.revise_leaf(leaf.oid, revision);
+        }
+        Ok(())
+    }
+
     /// The second half.
     pub(super) async fn finalize_detach(&mut self, oid: Oid) -> SqlResult<()> {
         let mut table = self.current_table(oid)?;

@@ -82,6 +82,23 @@ async fn older_writers_commit_their_rows_into_the_pending_partition() {
 }
 
 #[tokio::test]
+async fn no_older_writer_reaches_the_partition_after_its_detach() {
+    for setup in [PLAIN, NESTED] {
+        for write in ["INSERT INTO p VALUES (4, 0)", "DELETE FROM p WHERE k = 3"] {
+            let script = format!(
+                "{setup}
+                a: BEGIN; {NO_REPLAY}; SELECT count(*) > 0 FROM t => t
+                b: {DETACH}
+                a: {write}
+                a: COMMIT => error 40001
+                c: SELECT k FROM p3 => 3"
+            );
+            by_default(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn no_reference_to_a_pending_partition_commits() {
     for setup in [PLAIN, NESTED] {
         for reference in [

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::{Callee, Expr, Kind};
+use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::{ColumnId, Plan, visit_deep, visit_deep_mut};
 use meridian_sql_types::Oid;
 
@@ -84,7 +85,8 @@ impl<'i, 'a> Inliner<'i, 'a> {
         visit_deep_mut(expr, &mut |node| self.scalar_call(node));
     }
 
-    /// Notes the functions that the indexes of a table call.
+    /// Notes the functions that the indexes of a table call. The optimizer matches only immutable
+    /// calls, so keeping another would only hide its body from the other indexes.
     fn note_indexes(&mut self, table: &Table) {
         let (builtins, catalog, context) = (self.binder.builtins, self.binder.catalog, self.binder.context);
         for index in table
@@ -98,6 +100,7 @@ impl<'i, 'a> Inliner<'i, 'a> {
             for expr in keys.iter().chain(&predicate) {
                 expr.walk(&mut |node| {
                     if let Kind::Routine { callee, args: _ } = &node.kind
+                        && callee.routine.volatility == Volatility::Immutable
                         && self.indexed.insert(callee.routine.oid)
                     {
                         // Earlier expressions may have inlined it.

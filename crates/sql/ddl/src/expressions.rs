@@ -114,15 +114,20 @@ impl Ddl<'_> {
     }
 
     pub(super) fn stored_index_key(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
-        let (definition, mut value) =
+        let (definition, value) =
             self.definer()
                 .define_expression(expr, Some(table), None, "index expressions")?;
         self.require_executable(&value)?;
-        // As in PostgreSQL, the body of a function in SQL counts if it could replace the call.
+        indexable(&definition, &self.inlined_if_mutable(value), MUTABLE_KEY)
+    }
+
+    /// As in PostgreSQL, the body of a function in SQL decides whether a key is immutable, if it
+    /// could replace the call.
+    fn inlined_if_mutable(&self, mut value: Expr) -> Expr {
         if value.volatility() != Volatility::Immutable {
             Inliner::new(&mut self.binder(), Some(self.search_path)).expr(&mut value);
         }
-        indexable(&definition, &value, MUTABLE_KEY)
+        value
     }
 
     pub(super) fn stored_predicate(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
@@ -234,7 +239,7 @@ impl Ddl<'_> {
                 continue;
             };
             if let Some(what) = if_mutable.filter(|_| !was_mutable) {
-                require_immutable(&value, what)?;
+                require_immutable(&self.inlined_if_mutable(value.clone()), what)?;
             }
             if let Some(clause) = clause {
                 self.binder().condition(value, clause)?;

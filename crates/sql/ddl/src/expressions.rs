@@ -1,7 +1,7 @@
 //! Checks the expressions that a table is to store, and gives their stored form.
 
 use meridian_sql_binder::definitions::{Definition, parse_stored};
-use meridian_sql_binder::{Binder, Checks};
+use meridian_sql_binder::{Binder, Checks, Inliner};
 use meridian_sql_ir::catalog::{Column, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::features::Feature;
@@ -119,7 +119,16 @@ impl Ddl<'_> {
             self.definer()
                 .define_expression(expr, Some(table), None, "index expressions")?;
         self.require_executable(&value)?;
-        indexable(&definition, &value, MUTABLE_KEY)
+        indexable(&definition, &self.inlined_if_mutable(value), MUTABLE_KEY)
+    }
+
+    /// As in PostgreSQL, the body of a function in SQL decides whether a key is immutable, if it
+    /// could replace the call.
+    fn inlined_if_mutable(&self, mut value: Expr) -> Expr {
+        if value.volatility() != Volatility::Immutable {
+            Inliner::new(&mut self.binder(), Some(self.search_path)).expr(&mut value);
+        }
+        value
     }
 
     pub(super) fn stored_predicate(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
@@ -231,7 +240,7 @@ impl Ddl<'_> {
                 continue;
             };
             if let Some(what) = if_mutable.filter(|_| !was_mutable) {
-                require_immutable(&value, what)?;
+                require_immutable(&self.inlined_if_mutable(value.clone()), what)?;
             }
             if let Some(clause) = clause {
                 self.binder().condition(value, clause)?;

@@ -21,7 +21,7 @@ use super::ExecutionContext;
 use super::duplicates::{shown, violation};
 use super::key_types::KeyTypes;
 use super::locks::{Place, has_firm_locks};
-use super::parents::{CHUNK, referenced_keys};
+use super::parents::{CHUNK, parent_key, referenced_keys};
 use super::referring::{Search, Source};
 use super::rows::row_key;
 use super::sort::HashKey;
@@ -353,16 +353,18 @@ impl ExecutionContext {
         if has_firm_locks(&env.context) {
             Box::pin(self.note_referring(child, &search, env)).await?;
         }
+        let leaf = parent_key(parent, key, gone, env)?.map_or(parent, |(leaf, ..)| leaf);
+        let name = env.catalog.name_of_reference(child, key, leaf.oid);
         let what = format!(
-            "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
-            parent.name, key.name, child.name
+            "update or delete on table \"{}\" violates foreign key constraint \"{name}\" on table \"{}\"",
+            leaf.name, child.name
         );
         let detail = format!(
             "{} is still referenced from table \"{}\".",
             described_key(parent, &key.to_columns, gone, env),
             child.name
         );
-        Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &key.name, env).detail(detail))
+        Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &name, env).detail(detail))
     }
 
     /// Notes the first row of a search as the obstacle, because a transaction may be deleting it.

@@ -104,11 +104,11 @@ same() {
 part_refusals() {
     sql "$owner" -c 'CREATE TABLE item (id serial PRIMARY KEY, n int)' -c 'INSERT INTO item (n) VALUES (1), (2)' \
         -c 'CREATE TABLE keyless (n int)' -c 'INSERT INTO keyless VALUES (1)' \
-        -c 'CREATE TABLE page (id int PRIMARY KEY, body xml)' -c 'CREATE UNLOGGED TABLE cache (id int)'
+        -c 'CREATE TABLE page (id int PRIMARY KEY, body gtsvector)' -c 'CREATE UNLOGGED TABLE cache (id int)'
     sql "$from" -c 'CREATE TABLE others (id int PRIMARY KEY)' -c 'GRANT SELECT ON others TO shop' \
         -c 'ALTER ROLE shop NOREPLICATION'
     local problems=('ALTER TABLE public.keyless REPLICA IDENTITY FULL' 'ALTER ROLE shop REPLICATION' public.others)
-    refused --check "${problems[@]}" 'table page .*xml' 'public.cache.*unlogged'
+    refused --check "${problems[@]}" 'table page .*gtsvector' 'public.cache.*unlogged'
     refused --skip-unsupported "${problems[@]}"
     sql "$from" -c 'ALTER TABLE keyless REPLICA IDENTITY FULL' -c 'ALTER ROLE shop REPLICATION' \
         -c 'ALTER TABLE others OWNER TO shop'

@@ -153,6 +153,11 @@ impl Binder<'_> {
     }
 
     fn written_call(&mut self, call: &ast::Call, location: Location) -> SqlResult<Expr> {
+        if call.sql_syntax
+            && let Some(bound) = self.xml_construct(&call.name.name, &call.arguments)?
+        {
+            return Ok(bound);
+        }
         let (mut args, mut clauses) = self.call_parts(call)?;
         if clauses.within_group {
             for key in clauses.order_by {

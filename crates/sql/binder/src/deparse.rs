@@ -21,6 +21,7 @@ mod reshaped;
 mod routines;
 mod select;
 mod user_types;
+mod xml;
 
 use std::collections::{BTreeSet, HashMap};
 

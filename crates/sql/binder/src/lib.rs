@@ -22,6 +22,7 @@
 //! | `modify` | INSERT, UPDATE, DELETE and MERGE, also through views |
 //! | `inline` | replaces calls of functions in SQL by their bodies |
 //! | `triggers` | WHEN conditions, transition tables |
+//! | `xml` | XMLELEMENT and the other constructs of SQL/XML |
 //! | `definitions`, `deparse`, `mentions`, `rules` | the SQL that the catalog stores |
 //!
 //! Nodes of the syntax tree are destructured without `..`, so that a clause which is parsed and
@@ -74,6 +75,7 @@ mod values;
 mod variables;
 mod windows;
 mod with;
+mod xml;
 
 use std::borrow::Cow;
 use std::sync::Arc;

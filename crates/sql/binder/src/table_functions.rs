@@ -1,6 +1,7 @@
 //! Functions in FROM.
 
 mod records;
+mod xml;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, FunctionCall, Plan};
@@ -12,6 +13,7 @@ use crate::from::Leaf;
 use crate::output::output_name;
 use crate::scope::{Range, ScopeColumn, TypedResult};
 use crate::{Binder, Clause};
+pub(crate) use xml::XmlTable;
 
 /// Functions that run in lockstep.
 #[derive(Default)]
@@ -148,6 +150,9 @@ impl Binder<'_> {
         alias: Option<&str>,
         all: &mut Functions,
     ) -> SqlResult<()> {
+        if let Some(table) = XmlTable::of(function) {
+            return self.add_xml_table(&table, all);
+        }
         if let Some(arrays) = unnested_arrays(function) {
             for array in arrays {
                 let array = self.expr(array)?;

@@ -4,10 +4,10 @@
 //! that migration tools find it, and dumps create it in PostgreSQL.
 
 use meridian_sql_ir::catalog::{Extension, Object, PG_CATALOG};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast;
 use meridian_sql_pg_catalog::extensions::{self, Available, PREINSTALLED};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -36,9 +36,9 @@ impl Ddl<'_> {
         };
         let schema = self.extension_schema(name, schema)?;
         self.require_on_database(Privilege::Create)?;
-        if !available.is_implemented {
-            let warning = SqlError::new(state::WARNING, format!("the extension {name} is not supported"));
-            self.warn(warning.detail("Its types, functions and operators do not exist."));
+        if name == "ltree" {
+            self.run
+                .require_feature(Feature::FurtherTypes, "the extension ltree")?;
         }
         for ty in BUILT_IN.iter().filter(|ty| ty.oid.extension() == Some(name)) {
             self.check_type_name(schema, ty.name)?;

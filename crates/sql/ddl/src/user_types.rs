@@ -115,6 +115,15 @@ impl Ddl<'_> {
                     &format!("the type {}", self.binder().type_name(ty)),
                 )?;
             }
+            let in_signature = object
+                .as_routine()
+                .into_iter()
+                .flat_map(|routine| routine.types());
+            let is_further = |ty: &Oid| matches!(ty.element().unwrap_or(*ty), Oid::XML | Oid::MACADDR8);
+            if let Some(ty) = object.used_types().chain(in_signature).find(is_further) {
+                let what = format!("the type {}", self.binder().type_name(ty));
+                self.run.require_feature(Feature::FurtherTypes, &what)?;
+            }
             for ty in object.used_types() {
                 let element = self.catalog.element_type(ty).unwrap_or(ty);
                 let is_new = element.subtype().is_some()

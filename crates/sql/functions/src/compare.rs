@@ -149,6 +149,8 @@ pub const OPERATORS: &[Operator] = comparisons! {
     UUID order,
     INET order,
     MACADDR order,
+    MACADDR8 order,
+    LTREE order,
     MONEY order,
     PG_LSN order,
     JSONB order,

@@ -8,7 +8,9 @@ use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 use uuid::{Builder, Uuid};
 
 use super::args::text;
-use super::{Function, Volatility, citext, distances, hstore, passwords, trigrams, unaccent};
+use super::{
+    Function, Volatility, citext, distances, fuzzystrmatch, hstore, ltree, passwords, trigrams, unaccent,
+};
 use crate::bytes::fed;
 use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -153,6 +155,10 @@ pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
         Some(("hstore", false))
     } else if has(citext::SUPPORT) {
         Some(("citext", false))
+    } else if has(ltree::FUNCTIONS) || has(ltree::TEST_FUNCTIONS) {
+        Some(("ltree", false))
+    } else if has(fuzzystrmatch::FUNCTIONS) {
+        Some(("fuzzystrmatch", false))
     } else if has(distances::FUNCTIONS) {
         Some(("btree_gist", false))
     } else if has(trigrams::FUNCTIONS) {
@@ -176,6 +182,10 @@ pub fn of_signature(name: &str, args: &[Oid]) -> Option<&'static str> {
 /// The extension without which an operator for built-in types does not exist, so that users can
 /// define their own.
 pub fn required_for(symbol: &str, operands: &[Oid]) -> Option<&'static str> {
+    // Those of `ltree` share their symbols with many others, and must not make them ambiguous.
+    if operands.iter().copied().any(ltree::is_own_type) {
+        return Some("ltree");
+    }
     let is_distance =
         symbol == distances::SYMBOL && distances::FUNCTIONS.iter().any(|found| found.args == operands);
     is_distance.then_some("btree_gist")

@@ -36,7 +36,7 @@ pub(crate) fn extended_hash(bytes: &[u8], seed: i64) -> Datum {
     Datum::Int8(extended(bytes, seed.cast_unsigned()).cast_signed())
 }
 
-fn extended(bytes: &[u8], seed: u64) -> u64 {
+pub(crate) fn extended(bytes: &[u8], seed: u64) -> u64 {
     let [_, high, low] = lookup3(bytes, seed);
     u64::from(high) << 32 | u64::from(low)
 }

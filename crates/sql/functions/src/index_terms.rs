@@ -37,7 +37,7 @@ pub enum Needs {
 }
 
 impl Needs {
-    fn all(parts: impl IntoIterator<Item = Self>) -> Self {
+    pub(crate) fn all(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut all = Vec::new();
         for part in parts {
             match part {
@@ -55,7 +55,7 @@ impl Needs {
         }
     }
 
-    fn any(parts: impl IntoIterator<Item = Self>) -> Self {
+    pub(crate) fn any(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut any = Vec::new();
         for part in parts {
             match part {
@@ -75,7 +75,7 @@ impl Needs {
 }
 
 /// Deeper parts of a query need nothing, so that a recursion over [`Needs`] is safe.
-const MAX_DEPTH: usize = 32;
+pub(crate) const MAX_DEPTH: usize = 32;
 
 fn bytes(value: &Datum) -> SqlResult<&[u8]> {
     opaque(std::slice::from_ref(value), 0)

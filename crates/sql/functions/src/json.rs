@@ -10,7 +10,7 @@
 //! | `path` | jsonpath |
 
 mod args;
-mod build;
+pub(crate) mod build;
 mod change;
 mod collect;
 mod lookup;

@@ -21,6 +21,8 @@
 //! | [`index_terms`] | what inverted indexes store for them |
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
 //! | `distances` | `<->` of `btree_gist` |
+//! | [`ltree`], `fuzzystrmatch` | the extensions of these names |
+//! | [`xml`] | XML and XPath |
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
@@ -46,6 +48,7 @@ mod degrees;
 mod distances;
 mod exact_sum;
 pub mod extensions;
+mod fuzzystrmatch;
 pub mod geometry;
 pub mod hashes;
 pub mod hstore;
@@ -53,6 +56,7 @@ mod ids;
 pub mod index_terms;
 mod like;
 mod logarithms;
+pub mod ltree;
 mod math;
 mod money;
 mod network;
@@ -80,6 +84,7 @@ pub mod text_search;
 mod trigrams;
 mod unaccent;
 mod unicode;
+pub mod xml;
 
 mod conversions;
 pub mod datetime;
@@ -330,6 +335,10 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         bits::FUNCTIONS,
         hstore::FUNCTIONS,
         trigrams::FUNCTIONS,
+        ltree::FUNCTIONS,
+        ltree::TEST_FUNCTIONS,
+        fuzzystrmatch::FUNCTIONS,
+        xml::FUNCTIONS,
         unaccent::FUNCTIONS,
         hashes::FUNCTIONS,
         degrees::FUNCTIONS,
@@ -373,6 +382,8 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         hstore::OPERATORS,
         text_search::OPERATORS,
         trigrams::OPERATORS,
+        ltree::OPERATORS,
+        ltree::TESTS,
         strings::OPERATORS,
         arrays::OPERATORS,
         array_search::OPERATORS,
@@ -413,6 +424,7 @@ pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
         collect::BITS,
         ranges::AGGREGATES,
         bits::AGGREGATES,
+        xml::AGGREGATES,
         money::AGGREGATES,
         json::AGGREGATES,
     ]

@@ -1,8 +1,9 @@
-//! Functions and operators of inet, cidr and macaddr.
+//! Functions and operators of inet, cidr, macaddr and macaddr8.
 
 use std::net::IpAddr;
 
-use super::args::{any, inet, int, int4};
+use super::args::{any, inet, int, int4, opaque};
+use super::hashes::{extended_hash, hash};
 use super::{Function, Operator};
 use meridian_sql_types::types::inet::{mask, write};
 use meridian_sql_types::value::Inet;
@@ -123,6 +124,23 @@ pub const FUNCTIONS: &[Function] = &[
         let manufacturer = Datum::Opaque(Oid::MACADDR, [0xff, 0xff, 0xff, 0, 0, 0].into());
         combine_macs(any(args, 0)?, &manufacturer, |a, b| a & b)
     }),
+    Function::new("trunc", &[Oid::MACADDR8], Oid::MACADDR8, |_, args| {
+        let manufacturer = Datum::Opaque(Oid::MACADDR8, [0xff, 0xff, 0xff, 0, 0, 0, 0, 0].into());
+        combine_macs(any(args, 0)?, &manufacturer, |a, b| a & b)
+    }),
+    Function::new("macaddr8_set7bit", &[Oid::MACADDR8], Oid::MACADDR8, |_, args| {
+        let bit = Datum::Opaque(Oid::MACADDR8, [2, 0, 0, 0, 0, 0, 0, 0].into());
+        combine_macs(any(args, 0)?, &bit, |a, b| a | b)
+    }),
+    Function::new("hashmacaddr8", &[Oid::MACADDR8], Oid::INT4, |_, args| {
+        Ok(hash(opaque(args, 0)?))
+    }),
+    Function::new(
+        "hashmacaddr8extended",
+        &[Oid::MACADDR8, Oid::INT8],
+        Oid::INT8,
+        |_, args| Ok(extended_hash(opaque(args, 0)?, int(args, 1)?)),
+    ),
     Function::new("family", &[Oid::INET], Oid::INT4, |_, args| {
         Ok(Datum::Int4(if inet(args, 0)?.address.is_ipv4() { 4 } else { 6 }))
     }),
@@ -207,6 +225,15 @@ pub const OPERATORS: &[Operator] = &[
         combine_macs(any(args, 0)?, any(args, 1)?, |a, b| a | b)
     }),
     Operator::prefix("~", Oid::MACADDR, Oid::MACADDR, |_, args| {
+        combine_macs(any(args, 0)?, any(args, 0)?, |a, _| !a)
+    }),
+    Operator::binary("&", Oid::MACADDR8, Oid::MACADDR8, Oid::MACADDR8, |_, args| {
+        combine_macs(any(args, 0)?, any(args, 1)?, |a, b| a & b)
+    }),
+    Operator::binary("|", Oid::MACADDR8, Oid::MACADDR8, Oid::MACADDR8, |_, args| {
+        combine_macs(any(args, 0)?, any(args, 1)?, |a, b| a | b)
+    }),
+    Operator::prefix("~", Oid::MACADDR8, Oid::MACADDR8, |_, args| {
         combine_macs(any(args, 0)?, any(args, 0)?, |a, _| !a)
     }),
     bits!("&", "AND", |a, b| a & b),

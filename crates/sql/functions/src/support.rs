@@ -62,6 +62,7 @@ pub(super) const ORDERS: &[Function] = orders! {
     TIMESTAMPTZ "timestamptz_cmp" "timestamptz_",
     INTERVAL "interval_cmp" "interval_",
     INET "network_cmp" "network_",
+    MACADDR8 "macaddr8_cmp",
     PG_LSN "pg_lsn_cmp" "pg_lsn_",
     UUID "uuid_cmp",
     ANYARRAY "btarraycmp",

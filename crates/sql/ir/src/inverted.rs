@@ -18,6 +18,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use meridian_sql_functions::index_terms::{self, Needs};
+use meridian_sql_functions::ltree;
 use meridian_sql_types::encoding::key;
 use meridian_sql_types::interrupt::{self, tick};
 use meridian_sql_types::{Context, Datum, SqlResult};
@@ -49,6 +50,10 @@ pub enum ItemKind {
     Json,
     /// The lexemes of a `tsvector`.
     Lexemes,
+    /// An `ltree` as a whole, and its labels.
+    Labels,
+    /// The same for each element of an array.
+    LabelArrays,
     /// The trigrams of a text.
     Trigrams,
     /// The keys and values of an `hstore`.
@@ -149,6 +154,7 @@ impl ItemKind {
                     .unwrap_or_else(|| vec![EMPTY]),
                 (Self::Json | Self::JsonPaths, _) => json::items(value, self == Self::Json),
                 (Self::Lexemes, _) => index_terms::lexemes(value)?,
+                (Self::Labels | Self::LabelArrays, _) => ltree::terms::of_value(value)?,
                 (Self::Trigrams, _) => index_terms::trigrams(&text_of(value)),
                 (Self::Pairs, _) => index_terms::hstore_terms(value)?,
                 (Self::Range, _) => vec![extent::item(extent::of_range(value))],
@@ -175,6 +181,8 @@ impl ItemKind {
             Self::JsonPaths => &["@>", "@?", "@@"],
             Self::Json => &["@>", "@?", "@@", "?", "?|", "?&"],
             Self::Lexemes => &["@@", "@@@"],
+            Self::Labels => &["=", "<", "<=", ">", ">=", "@>", "<@", "~", "?", "@"],
+            Self::LabelArrays => &["@>", "<@", "~", "?", "@"],
             Self::Trigrams => &["=", "~~", "~~*", "~", "~*", "%", "%>", "%>>"],
             Self::Pairs => &["@>", "?", "?|", "?&"],
             Self::Range => &["&&", "=", "@>", "<@", "-|-", "<<", ">>", "&<", "&>"],
@@ -197,6 +205,13 @@ impl ItemKind {
                 (Self::Elements, _) => ItemQuery::all_of(self.items(value)?),
                 (Self::Json | Self::JsonPaths, _) => json::query(operator, value, self == Self::Json),
                 (Self::Lexemes, _) => index_terms::of_tsquery(value)?.into(),
+                (Self::Labels, "<" | "<=" | ">" | ">=") => {
+                    let (first, last) = ltree::terms::range(operator, value)?;
+                    ItemQuery::Between(first, last)
+                }
+                // Between two arrays, these are the operators of all arrays.
+                (Self::LabelArrays, "@>" | "<@") if matches!(value, Datum::Array(_)) => ItemQuery::Anything,
+                (Self::Labels | Self::LabelArrays, _) => ltree::terms::needs(operator, value)?.into(),
                 (Self::Trigrams, "=") => ItemQuery::all_of(self.items(value)?),
                 (Self::Trigrams, "~~" | "~~*") => index_terms::of_like(&text_of(value)).into(),
                 (Self::Trigrams, "~" | "~*") => index_terms::of_regex(&text_of(value)).into(),

@@ -35,6 +35,7 @@ mod unsupported;
 mod user_types;
 mod utility;
 mod windows;
+mod xml;
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;

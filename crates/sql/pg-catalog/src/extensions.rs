@@ -77,9 +77,6 @@ pub struct Available {
     /// The version that CREATE EXTENSION installs.
     pub version: &'static str,
     comment: &'static str,
-    /// False for those that dumps often create without using them. What does use one fails by the
-    /// name of the type or function.
-    pub is_implemented: bool,
 }
 
 const fn implemented(name: &'static str, version: &'static str, comment: &'static str) -> Available {
@@ -87,16 +84,6 @@ const fn implemented(name: &'static str, version: &'static str, comment: &'stati
         name,
         version,
         comment,
-        is_implemented: true,
-    }
-}
-
-const fn tolerated(name: &'static str, version: &'static str) -> Available {
-    Available {
-        name,
-        version,
-        comment: "",
-        is_implemented: false,
     }
 }
 
@@ -112,6 +99,7 @@ static AVAILABLE: &[Available] = &[
         "1.6",
         "text similarity measurement and index searching based on trigrams",
     ),
+    implemented("ltree", "1.2", "data type for hierarchical tree-like structures"),
     implemented("pgcrypto", "1.3", "cryptographic functions"),
     implemented("unaccent", "1.1", "text search dictionary that removes accents"),
     implemented(
@@ -131,7 +119,11 @@ static AVAILABLE: &[Available] = &[
         "1.10",
         "calls, rows and times of statements",
     ),
-    tolerated("fuzzystrmatch", "1.1"),
+    implemented(
+        "fuzzystrmatch",
+        "1.1",
+        "determine similarities and distance between strings",
+    ),
 ];
 
 impl Available {
@@ -142,7 +134,7 @@ impl Available {
             name: self.name.to_owned(),
             version: self.version.to_owned(),
             owner: owner.to_owned(),
-            comment: self.is_implemented.then(|| self.comment.to_owned()),
+            comment: Some(self.comment.to_owned()),
         }
     }
 
@@ -159,7 +151,7 @@ pub fn available(name: &str) -> Option<&'static Available> {
 }
 
 fn offered() -> impl Iterator<Item = &'static Available> {
-    AVAILABLE.iter().filter(|found| found.is_implemented)
+    AVAILABLE.iter()
 }
 
 /// The extensions of a database, with their schemas.

@@ -161,6 +161,7 @@ impl Layout {
         let alignment = match (ty, found.length) {
             (Oid::NAME | Oid::UUID, _) | (_, 1 | -2) => "c",
             _ if ty.is_geometric() => "d",
+            (Oid::MACADDR8, _) => "i",
             (_, 2 | 6) => "s",
             (Oid::INTERVAL | Oid::TIMETZ | Oid::RECORD | Oid::ANYARRAY | Oid::ANYCOMPATIBLEARRAY, _)
             | (_, 8) => "d",
@@ -181,7 +182,7 @@ impl Layout {
     }
 
     pub(super) fn is_by_value(&self) -> bool {
-        matches!(self.length, 1 | 2 | 4 | 8)
+        matches!((self.length, self.alignment), (1 | 2 | 4, _) | (8, "d"))
     }
 }
 

@@ -14,6 +14,7 @@
 //! | [`range`], [`record`] | ranges and multiranges; the input of composite values |
 //! | [`text_search`], [`jsonpath`], [`bits`], [`hstore`] | opaque types with a structure |
 //! | [`geometry`] | points, lines and areas |
+//! | [`ltree`], [`xml`] | paths of labels with their patterns; XML |
 //! | [`opaque`] | types that need nothing but their input and output functions |
 
 pub mod array;
@@ -30,6 +31,7 @@ pub mod inet;
 pub mod json;
 pub mod jsonpath;
 pub mod long;
+pub mod ltree;
 pub mod numeric;
 pub mod opaque;
 pub mod order;
@@ -37,6 +39,7 @@ pub mod range;
 pub mod record;
 pub mod text;
 pub mod text_search;
+pub mod xml;
 
 pub use derived::{MAX_OBJECTS, MAX_RANGE_OBJECTS};
 pub use descriptor::{TypeDescriptor, TypeKind};
@@ -172,6 +175,7 @@ built_in! {
     CID = 29 "cid" "cid" 1012 User false 4;
     OIDVECTOR = 30 "oidvector" "oidvector" 1013 Array false -1;
     JSON = 114 "json" "json" 199 User false -1;
+    XML = 142 "xml" "xml" 143 User false -1 xml::CODEC;
     PG_NODE_TREE = 194 "pg_node_tree" "pg_node_tree" 0 User false -1;
     POINT = 600 "point" "point" 1017 Geometric false 16 geometry::POINT;
     LSEG = 601 "lseg" "lseg" 1018 Geometric false 32 geometry::LSEG;
@@ -187,11 +191,15 @@ built_in! {
     FLOAT8 = 701 "float8" "double precision" 1022 Numeric true 8;
     UNKNOWN = 705 "unknown" "unknown" 0 Unknown false -2;
     MACADDR = 829 "macaddr" "macaddr" 1040 User false 6 opaque::macaddr::CODEC;
+    MACADDR8 = 774 "macaddr8" "macaddr8" 775 User false 8 opaque::macaddr8::CODEC;
     INET = 869 "inet" "inet" 1041 Network true -1;
     ACLITEM = 1033 "aclitem" "aclitem" 1034 User false 12;
     BPCHAR = 1042 "bpchar" "character" 1014 String false -1;
     VARCHAR = 1043 "varchar" "character varying" 1015 String false -1;
     CITEXT = 16000 "citext" "citext" 16001 String false -1 opaque::citext::CODEC;
+    LTREE = 16160 "ltree" "ltree" 16161 User false -1 ltree::CODEC;
+    LQUERY = 16162 "lquery" "lquery" 16163 User false -1 ltree::lquery::CODEC;
+    LTXTQUERY = 16164 "ltxtquery" "ltxtquery" 16165 User false -1 ltree::ltxtquery::CODEC;
     DATE = 1082 "date" "date" 1182 DateTime false 4;
     TIME = 1083 "time" "time without time zone" 1183 DateTime false 8;
     TIMESTAMP = 1114 "timestamp" "timestamp without time zone" 1115 DateTime false 8;
@@ -275,6 +283,7 @@ impl Oid {
     pub fn extension(self) -> Option<&'static str> {
         match self.element().unwrap_or(self) {
             Self::CITEXT => Some("citext"),
+            Self::LTREE | Self::LQUERY | Self::LTXTQUERY => Some("ltree"),
             Self::HSTORE => Some("hstore"),
             _ => None,
         }

@@ -82,11 +82,13 @@ impl Binder<'_> {
             Some(OWN_SCHEMA) => self.check_database(name)?,
             _ => drop(self.qualifying_schema(name)?),
         }
-        let is_absent = extensions::of_function(&name.name).is_some_and(|(extension, is_always_there)| {
+        let owner = extensions::of_function(&name.name);
+        let is_absent = owner.is_some_and(|(extension, is_always_there)| {
             !is_always_there && self.catalog.extension_schema(extension).is_none()
         });
         let is_visible = |function: &&Descriptor| match schema {
             _ if function.is_operator || is_absent => false,
+            _ if matches!(owner, Some(("fuzzystrmatch", _))) && self.is_replaced(function, schema) => false,
             _ if self.is_lenient() => true,
             _ if function.is_internal => false,
             Some(schema) => {
@@ -111,6 +113,17 @@ impl Binder<'_> {
             .iter()
             .filter(is_visible)
             .collect())
+    }
+
+    /// Whether a user's function stands in for one of `fuzzystrmatch`. Earlier versions created that
+    /// extension without its functions, so a database may have both.
+    fn is_replaced(&self, function: &Descriptor, schema: Option<&str>) -> bool {
+        let is_found = |own: Oid| match schema {
+            Some(schema) => self.catalog.schema_name(own) == schema,
+            None => self.search_path.contains(&own),
+        };
+        let mut routines = self.catalog.routines_named(function.name);
+        routines.any(|routine| is_found(routine.schema) && routine.inputs().count() == function.args.len())
     }
 
     pub(super) fn resolve_call(

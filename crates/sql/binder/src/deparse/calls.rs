@@ -23,6 +23,9 @@ impl<'a> Deparser<'a> {
             over,
             sql_syntax,
         } = call;
+        if *sql_syntax && let Some(printed) = self.xml_construct(&name.name, arguments) {
+            return printed;
+        }
         if let Some(text) = self.routine_call(expr, call) {
             return Fragment::atom(text);
         }

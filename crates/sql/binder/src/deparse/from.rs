@@ -7,6 +7,7 @@ use super::aliases::PrintedColumn;
 use super::query::Outputs;
 use super::{Deparser, Style, list, when};
 use crate::mentions::Item;
+use crate::table_functions::XmlTable;
 
 fn alias_count(alias: Option<&ast::Alias>) -> usize {
     alias.map_or(0, |alias| alias.columns.len())
@@ -114,19 +115,31 @@ impl Deparser<'_> {
                     .skip(self.level_start)
                     .any(|local| local == range)
             });
-        self.name_columns(id, slots, alias_count(alias.as_ref()));
+        let is_renamed = self.name_columns(id, slots, alias_count(alias.as_ref()));
+        let is_xml = functions.first().and_then(XmlTable::of).is_some();
         let (lateral, ordinality) = (
             when(*lateral || is_implied, "LATERAL "),
             when(*with_ordinality, " WITH ORDINALITY"),
         );
         format!(
             "{lateral}{text}{ordinality}{}{}",
-            self.alias(id, slots, definitions.is_empty()),
+            self.alias(
+                id,
+                slots,
+                if is_xml {
+                    is_renamed
+                } else {
+                    definitions.is_empty()
+                }
+            ),
             self.column_definitions("", definitions)
         )
     }
 
     fn table_function(&mut self, function: &ast::TableFunction) -> String {
+        if let Some(table) = XmlTable::of(function) {
+            return self.xml_table(&table);
+        }
         let ast::TableFunction { call, definitions } = function;
         let text = match &call.kind {
             ExprKind::Cast { operand, type_name } => {

@@ -7,7 +7,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::{Literal, Location};
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::cast;
+use meridian_sql_types::types::{cast, xml};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
@@ -83,6 +83,10 @@ impl Binder<'_> {
                 checks_usage: self.checks_names(),
             };
             return (self.builtins.read_identifier)(&lookup, text, to.oid);
+        }
+        // A stored definition means the same whatever `xmloption` says.
+        if to.oid == Oid::XML && self.is_stored() {
+            return xml::parse(text, xml::Form::Content);
         }
         self.catalog.read_text(text, to, &self.input_context())
     }

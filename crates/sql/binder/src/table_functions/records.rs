@@ -187,7 +187,7 @@ impl Binder<'_> {
         Ok(types)
     }
 
-    fn add_field(
+    pub(super) fn add_field(
         &mut self,
         definition: &ast::TypedColumn,
         mut value: Expr,

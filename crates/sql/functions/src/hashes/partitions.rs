@@ -67,6 +67,7 @@ fn of_value(value: &Datum) -> u64 {
         Datum::Opaque(Oid::PG_LSN | Oid::XID8, bytes) => {
             of_integer(bytes.first_chunk().copied().map_or(0, i64::from_be_bytes))
         }
+        Datum::Opaque(Oid::LTREE, path) => crate::ltree::hash(path, SEED),
         Datum::Opaque(ty, bytes) => of_bytes(&sort_key(*ty, bytes)),
     }
 }

@@ -72,6 +72,8 @@ pub static ALL: &[OperatorClass] = &[
     btree(3124, "int8_ops", Oid::INT8, 1976, true),
     btree(10022, "interval_ops", Oid::INTERVAL, 1982, true),
     btree(10088, "jsonb_ops", Oid::JSONB, 4033, true),
+    btree(16166, "ltree_ops", Oid::LTREE, 16166, true).of("ltree"),
+    btree(10026, "macaddr8_ops", Oid::MACADDR8, 3371, true),
     btree(10024, "macaddr_ops", Oid::MACADDR, 1984, true),
     btree(10047, "money_ops", Oid::MONEY, 2099, true),
     btree(10080, "multirange_ops", Oid::ANYMULTIRANGE, 4199, true),
@@ -116,6 +118,8 @@ pub static ALL: &[OperatorClass] = &[
     hash(10021, "int8_ops", Oid::INT8, 1977, true),
     hash(10023, "interval_ops", Oid::INTERVAL, 1983, true),
     hash(10089, "jsonb_ops", Oid::JSONB, 4034, true),
+    hash(16167, "hash_ltree_ops", Oid::LTREE, 16167, true).of("ltree"),
+    hash(10027, "macaddr8_ops", Oid::MACADDR8, 3372, true),
     hash(10025, "macaddr_ops", Oid::MACADDR, 1985, true),
     hash(10081, "multirange_ops", Oid::ANYMULTIRANGE, 4225, true),
     hash(10029, "name_ops", Oid::NAME, 1995, true),
@@ -172,14 +176,14 @@ impl OperatorClass {
     pub fn default_for(catalog: &Catalog, method: &str, ty: Oid) -> Option<&'static Self> {
         let input = input_type(catalog, ty);
         all()
-            .find(|class| class.method == method && class.is_default && class.input == input)
+            .find(|class| class.method == method && class.is_default && [input, ty].contains(&class.input))
             .filter(|class| class.home(catalog).is_some())
     }
 
     /// Whether it takes values of a type without converting them.
     pub fn accepts(&self, catalog: &Catalog, ty: Oid) -> bool {
         let input = input_type(catalog, ty);
-        input == self.input
+        [input, ty].contains(&self.input)
             || input == Oid::CITEXT && self.items == Some(ItemKind::Trigrams)
             || matches!(
                 (input, self.input),

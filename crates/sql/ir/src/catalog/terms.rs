@@ -177,7 +177,13 @@ fn extension_of(word: &str) -> Option<&'static str> {
         return Oid(number).extension();
     }
     let of_type = ["citext", "hstore"].into_iter().find(|ty| *ty == name);
-    of_type.or_else(|| Some(extensions::of_function(&name)?.0))
+    let of_type = of_type.or(["ltree", "lquery", "ltxtquery"]
+        .contains(&name.as_str())
+        .then_some("ltree"));
+    let of_function = |name: &str| Some(extensions::of_function(name)?.0);
+    of_type
+        .or_else(|| of_function(&name))
+        .or_else(|| of_function(word))
 }
 
 /// The runs of letters and digits in a text, also within quotes.

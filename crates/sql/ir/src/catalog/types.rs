@@ -269,7 +269,12 @@ impl Catalog {
         let nested = self.nested_types([ty]).into_iter();
         let attributes = nested.filter_map(|ty| self.attributes(ty)).flatten();
         let mut types = attributes.map(|column| column.ty.oid).chain([ty]);
-        let lacks = |ty: Oid| matches!(ty, Oid::JSON | Oid::JSONPATH | Oid::VOID) || ty.is_geometric();
+        let lacks = |ty: Oid| {
+            matches!(
+                ty,
+                Oid::JSON | Oid::JSONPATH | Oid::VOID | Oid::XML | Oid::LQUERY | Oid::LTXTQUERY
+            ) || ty.is_geometric()
+        };
         !types.any(|ty| lacks(ty.element().unwrap_or(ty)))
     }
 

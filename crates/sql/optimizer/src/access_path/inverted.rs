@@ -131,9 +131,16 @@ impl Planner<'_> {
 
     /// What a condition asks of a column, if its operator class has the operator.
     fn search(&self, condition: &Expr, column: usize, key: &IndexKey, kind: ItemKind) -> Option<ItemSearch> {
+        let is_of_labels = matches!(kind, ItemKind::Labels | ItemKind::LabelArrays);
         let (operator, value, is_any) = match &condition.kind {
             Kind::Call { function, args } => match args.as_slice() {
                 [left, right] if key.is(left) => (function.name, right, false),
+                // The patterns of `ltree` have the same operators on either side.
+                [left, right]
+                    if key.is(right) && is_of_labels && matches!(function.name, "~" | "?" | "@") =>
+                {
+                    (function.name, left, false)
+                }
                 [left, right] if key.is(right) => (commuted(function.name)?, left, false),
                 _ => return None,
             },

@@ -123,7 +123,7 @@ pub enum ExprKind {
     },
     /// `CURRENT OF cursor`, which is always the whole `WHERE` of `UPDATE` or `DELETE`.
     CurrentOf(Ident),
-    /// A well-formed expression of a feature that Meridian lacks, such as `XMLELEMENT(…)`.
+    /// A well-formed expression of a feature that Meridian lacks.
     Unsupported {
         feature: &'static str,
         text: String,
@@ -281,6 +281,22 @@ pub struct Call {
     /// | `(a, b) OVERLAPS (c, d)` | `overlaps(a, b, c, d)` |
     /// | `NORMALIZE(a, NFC)`, `a IS NFC NORMALIZED` | `normalize(a, 'NFC')`, `is_normalized(…)` |
     /// | `COLLATION FOR (a)` | `pg_collation_for(a)` |
+    ///
+    /// The constructs of SQL/XML are no functions. Their names are already those of XML, and
+    /// `DEFAULT` without a location stands for what is not written:
+    ///
+    /// | written | call |
+    /// |---|---|
+    /// | `XMLELEMENT(NAME e, XMLATTRIBUTES(a AS n), b)` | `xmlelement('e', n => a, b)` |
+    /// | `XMLFOREST(a AS n)`, `XMLPI(NAME p, a)` | `xmlforest(n => a)`, `xmlpi('p', a)` |
+    /// | `XMLPARSE(CONTENT a)` | `xmlparse('CONTENT', a, 'STRIP')` |
+    /// | `XMLSERIALIZE(CONTENT a AS t)` | `xmlserialize('CONTENT', a, DEFAULT::t)` |
+    /// | `XMLROOT(a, VERSION b, STANDALONE YES)` | `xmlroot(a, b, 'YES')` |
+    /// | `XMLEXISTS(a PASSING b)`, `a IS DOCUMENT` | `xmlexists(a, b)`, `is_document(a)` |
+    /// | `XMLTABLE(XMLNAMESPACES(u AS n), a PASSING b …)` | `xmltable(a, b, …, n => u)` |
+    ///
+    /// Each column of XMLTABLE has a definition, and three arguments: `'FOR ORDINALITY'`,
+    /// `'NOT NULL'` or `''`, its path, and its default.
     pub sql_syntax: bool,
 }
 

@@ -151,14 +151,7 @@ impl Parser<'_> {
             ("position", "(") => Self::position,
             ("substring", "(") => Self::substring,
             ("trim", "(") => Self::trim,
-            (name, "(") if name.starts_with("xml") && name != "xml" => {
-                self.advance();
-                self.skip_parentheses()?;
-                return Ok(Some(ExprKind::Unsupported {
-                    feature: "XML",
-                    text: self.text_since(location).to_owned(),
-                }));
-            }
+            (name, "(") if name.starts_with("xml") && name != "xml" => return self.xml_construct().map(Some),
             ("current_schema", "(") => return Ok(None),
             _ => return self.value_function(),
         };

@@ -318,10 +318,16 @@ impl Parser<'_> {
                 right,
             });
         }
+        let keyword = self.location();
         if self.eat("document") {
-            // The binder refuses the test, so its operand does not matter.
-            let text = format!("(NULL IS {}DOCUMENT)", if negated { "NOT " } else { "" });
-            return Ok(ExprKind::Unsupported { feature: "XML", text });
+            let kind = keyword_call("is_document", vec![operand], location);
+            return Ok(match negated {
+                true => ExprKind::Not(Box::new(Expr {
+                    kind,
+                    location: keyword,
+                })),
+                false => kind,
+            });
         }
         self.require(operators == Operators::All)?;
         let tests = [

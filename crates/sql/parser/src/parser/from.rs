@@ -104,6 +104,16 @@ impl Parser<'_> {
             })?;
             return self.function_item(lateral, true, functions);
         }
+        if let Some(table) = self.xml_table()? {
+            return Ok(FromItem::Function(Box::new(FromFunction {
+                lateral,
+                rows_from: false,
+                functions: vec![table],
+                with_ordinality: false,
+                alias: self.alias()?,
+                definitions: Vec::new(),
+            })));
+        }
         // In a legacy definition, `user` is a table.
         let is_table = self.is_legacy() && !matches!(self.peek(1), "(" | ".");
         if !is_table && let Some(call) = self.plain_call()? {

@@ -95,6 +95,7 @@ fn prefix(ty: Oid, name: &str) -> String {
     let name = match ty {
         Oid::MONEY => "cash",
         Oid::POLYGON => "poly",
+        Oid::LTXTQUERY => "ltxtq",
         _ => name,
     };
     let is_old = ty.0 < 100

@@ -79,7 +79,9 @@ impl Charset {
 /// character.
 fn has_texts(ty: Oid) -> bool {
     let ty = ty.element().unwrap_or(ty);
-    ty != Oid::CHAR && (ty.is_text() || matches!(ty, Oid::JSON | Oid::JSONB | Oid::REFCURSOR | Oid::UNKNOWN))
+    matches!(ty, Oid::LTREE | Oid::LQUERY | Oid::LTXTQUERY)
+        || ty != Oid::CHAR
+            && (ty.is_text() || matches!(ty, Oid::JSON | Oid::JSONB | Oid::REFCURSOR | Oid::UNKNOWN))
 }
 
 /// The rest of a malformed array stays as it is, for the parser to refuse.

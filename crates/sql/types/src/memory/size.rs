@@ -130,7 +130,7 @@ pub fn written(value: &Datum, quotings: u32) -> usize {
         | Datum::Jsonb(_)
         | Datum::Array(_)
         | Datum::Range(_)
-        | Datum::Opaque(Oid::CITEXT | Oid::JSONB | Oid::ANYARRAY, _)
+        | Datum::Opaque(Oid::CITEXT | Oid::LTREE | Oid::XML | Oid::JSONB | Oid::ANYARRAY, _)
         | Datum::Record(_) => Walk::of(value, Some(quotings)),
         _ => size_of::<Datum>(),
     }

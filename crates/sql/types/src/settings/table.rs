@@ -29,6 +29,8 @@ pub(super) const READ_BY_BINDER: &[&str] = &[
     "session_replication_role",
     "timezone",
     "transform_null_equals",
+    "xmlbinary",
+    "xmloption",
 ];
 
 const MAX: i32 = i32::MAX;
@@ -296,8 +298,8 @@ pub static SETTINGS: &[Setting] = &[
     integer("wal_sender_timeout", "60000", 0, MAX).unit(Milliseconds),
     integer("wal_skip_threshold", "2048", 0, MAX).unit(Kilobytes).hint(),
     integer("work_mem", "65536", 64, MAX).unit(Kilobytes),
-    choice("xmlbinary", "base64", &["base64", "hex"]).hint(),
-    choice("xmloption", "content", &["content", "document"]).hint(),
+    choice("xmlbinary", "base64", &["base64", "hex"]),
+    choice("xmloption", "content", &["content", "document"]),
     switch("zero_damaged_pages", "off").superuser().default_only(),
 ];
 

@@ -5,8 +5,8 @@ mod table;
 
 pub use table::{context, is_immutable, listed};
 
-use super::opaque::{citext, money};
-use super::{bits, datetime, geometry, hstore, inet, json, numeric, text};
+use super::opaque::{citext, macaddr8, money};
+use super::{bits, datetime, geometry, hstore, inet, json, numeric, text, xml};
 use crate::error::state;
 use crate::interrupt::tick;
 use crate::value::Range;
@@ -98,6 +98,12 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
         }
         (Datum::Inet(value), Oid::CIDR) => return Ok(Datum::Inet(value.network())),
         (Datum::Inet(value), Oid::INET) => return Ok(Datum::Inet(*value)),
+        (Datum::Opaque(Oid::MACADDR, octets), Oid::MACADDR8) => return macaddr8::from_macaddr(octets),
+        (Datum::Opaque(Oid::MACADDR8, octets), Oid::MACADDR) => return macaddr8::to_macaddr(octets),
+        // Unlike its text form, the text of XML has the declaration as it was written.
+        (Datum::Opaque(Oid::XML, bytes), Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR) => {
+            return Ok(Datum::text(xml::stored(bytes)));
+        }
         (Datum::Array(array), Oid::HSTORE) => return hstore::from_array(array),
         (Datum::Opaque(Oid::HSTORE, bytes), Oid::JSON | Oid::JSONB) => return hstore::to_json(bytes, to.oid),
         (Datum::Opaque(..), to) if to.is_geometric() => return geometry::cast(&value, to),

@@ -6,6 +6,7 @@
 pub mod citext;
 pub mod lsn;
 pub(super) mod macaddr;
+pub(super) mod macaddr8;
 pub mod money;
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ use std::fmt::Write;
 pub use string::{MAX_NAME_BYTES, char_byte, char_of, fit_char, fit_varchar, truncate, truncate_name};
 
 use super::text_search::configurations;
-use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range};
+use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range, xml};
 use crate::encoding::row::undecoded;
 use crate::error::state;
 use crate::interrupt::{self, tick};
@@ -40,6 +40,7 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
         Oid::INET | Oid::CIDR => Datum::Inet(inet::parse(text, ty.oid)?),
         Oid::JSON => json::parse_json(text)?,
         Oid::JSONB => json::parse_jsonb(text)?,
+        Oid::XML => xml::parse(text, xml::Form::of(context))?,
         Oid::DATE | Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => {
             datetime::parse(text, ty, context)?
         }

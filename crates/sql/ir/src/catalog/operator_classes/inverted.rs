@@ -20,6 +20,16 @@ pub(super) static ALL: &[OperatorClass] = &[
         .of("pg_trgm"),
     class("gin", 8182, "gin_hstore_ops", Oid::HSTORE, 8182, Pairs).of("hstore"),
     class("gist", 8183, "gist_hstore_ops", Oid::HSTORE, 8183, Pairs).of("hstore"),
+    class("gist", 16168, "gist_ltree_ops", Oid::LTREE, 16168, Labels).of("ltree"),
+    class(
+        "gist",
+        16169,
+        "gist__ltree_ops",
+        Oid(Oid::LTREE.0 + 1),
+        16169,
+        LabelArrays,
+    )
+    .of("ltree"),
     class("gist", 10017, "inet_ops", Oid::INET, 3550, Network).by_name(),
     class("gist", 10078, "range_ops", Oid::ANYRANGE, 3919, Range),
     class("gist", 10082, "multirange_ops", Oid::ANYMULTIRANGE, 6158, Range),
@@ -49,6 +59,7 @@ pub(super) static ALL: &[OperatorClass] = &[
     minmax(10115, "float4_minmax_ops", Oid::FLOAT4, 4070),
     minmax(10118, "float8_minmax_ops", Oid::FLOAT8, 4070),
     minmax(10121, "macaddr_minmax_ops", Oid::MACADDR, 4074),
+    minmax(10124, "macaddr8_minmax_ops", Oid::MACADDR8, 4109),
     minmax(10131, "bpchar_minmax_ops", Oid::BPCHAR, 4076),
     minmax(10133, "time_minmax_ops", Oid::TIME, 4077),
     minmax(10136, "date_minmax_ops", Oid::DATE, 4059),
@@ -71,6 +82,7 @@ pub(super) static ALL: &[OperatorClass] = &[
     btree_gin(8110, "int8_ops", Oid::INT8),
     btree_gin(8111, "interval_ops", Oid::INTERVAL),
     btree_gin(8112, "macaddr_ops", Oid::MACADDR),
+    btree_gin(16170, "macaddr8_ops", Oid::MACADDR8),
     btree_gin(8113, "numeric_ops", Oid::NUMERIC),
     btree_gin(8114, "oid_ops", Oid::OID),
     btree_gin(8115, "text_ops", Oid::TEXT),
@@ -99,6 +111,7 @@ pub(super) static ALL: &[OperatorClass] = &[
     btree_gist(8150, "gist_int8_ops", Oid::INT8),
     btree_gist(8151, "gist_interval_ops", Oid::INTERVAL),
     btree_gist(8152, "gist_macaddr_ops", Oid::MACADDR),
+    btree_gist(16171, "gist_macaddr8_ops", Oid::MACADDR8),
     btree_gist(8153, "gist_numeric_ops", Oid::NUMERIC),
     btree_gist(8154, "gist_oid_ops", Oid::OID),
     btree_gist(8155, "gist_text_ops", Oid::TEXT),
@@ -147,7 +160,11 @@ const fn btree_gist(oid: u32, name: &'static str, input: Oid) -> OperatorClass {
 impl OperatorClass {
     /// Whether it takes the parameter `siglen`.
     pub fn has_signatures(&self) -> bool {
-        self.method == "gist" && matches!(self.name, "tsvector_ops" | "gist_trgm_ops" | "gist_hstore_ops")
+        self.method == "gist"
+            && matches!(
+                self.name,
+                "tsvector_ops" | "gist_trgm_ops" | "gist_hstore_ops" | "gist_ltree_ops" | "gist__ltree_ops"
+            )
     }
 
     /// The same, but not the default of its type.
@@ -157,7 +174,7 @@ impl OperatorClass {
     }
 
     /// The same as a part of an extension.
-    const fn of(mut self, extension: &'static str) -> Self {
+    pub(super) const fn of(mut self, extension: &'static str) -> Self {
         self.extension = Some(extension);
         self
     }

@@ -45,7 +45,7 @@ pub fn is_immutable(from: Oid, to: Oid) -> bool {
     if let (Some(from), Some(to)) = (from.element(), to.element()) {
         return is_immutable(from, to);
     }
-    if from == Oid::MONEY || to == Oid::MONEY {
+    if from == Oid::MONEY || to == Oid::MONEY || to == Oid::XML {
         return false;
     }
     if listed(from, to).is_some() {
@@ -117,6 +117,10 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
 
         (Oid::CIDR, Oid::INET) => Implicit,
         (Oid::INET, Oid::CIDR) => Assignment,
+        (Oid::MACADDR, Oid::MACADDR8) | (Oid::MACADDR8, Oid::MACADDR) => Implicit,
+
+        (Oid::XML, Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR) => Assignment,
+        (Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR, Oid::XML) => Explicit,
 
         (Oid::JSON, Oid::JSONB) | (Oid::JSONB, Oid::JSON) => Assignment,
         (Oid::JSONB, Oid::BOOL) => Explicit,

@@ -1,0 +1,114 @@
+//! The document type declaration. Only its entities matter, and nothing external is ever read.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::scanner::{Scanner, numbered_character};
+
+/// The general entities of a document.
+#[derive(Default)]
+pub(super) struct Entities {
+    /// The replacement texts. That of an external entity is empty.
+    declared: BTreeMap<String, Rc<str>>,
+    /// Whether declarations were left unread, so that any name may be an entity.
+    is_incomplete: bool,
+}
+
+impl Entities {
+    /// Reads `<!DOCTYPE …>`; `None` if it is malformed.
+    pub(super) fn of(doctype: &str) -> Option<Self> {
+        let mut scanner = Scanner(doctype.strip_prefix("<!DOCTYPE")?);
+        scanner.spaces();
+        scanner.name()?;
+        scanner.spaces();
+        let mut entities = Self {
+            declared: BTreeMap::new(),
+            is_incomplete: skip_external_id(&mut scanner)?,
+        };
+        if scanner.eat("[") {
+            scanner.spaces();
+            while !scanner.eat("]") {
+                entities.declaration(&mut scanner)?;
+                scanner.spaces();
+            }
+            scanner.spaces();
+        }
+        (scanner.0 == ">").then_some(entities)
+    }
+
+    /// The replacement text of an entity; `None` if there is no such entity.
+    pub(super) fn get(&self, name: &str) -> Option<Rc<str>> {
+        let unknown = || self.is_incomplete.then(Rc::default);
+        self.declared.get(name).cloned().or_else(unknown)
+    }
+
+    fn declaration(&mut self, scanner: &mut Scanner<'_>) -> Option<()> {
+        if scanner.eat("<!--") {
+            scanner.until("--")?;
+            scanner.eat(">").then_some(())
+        } else if scanner.eat("<?") {
+            scanner.until("?>").map(drop)
+        } else if scanner.eat("%") {
+            self.is_incomplete = true;
+            scanner.name()?;
+            scanner.eat(";").then_some(())
+        } else if scanner.eat("<!ENTITY") {
+            self.entity(scanner)
+        } else {
+            let keywords = ["<!ELEMENT", "<!ATTLIST", "<!NOTATION"];
+            keywords.into_iter().find(|keyword| scanner.eat(keyword))?;
+            skip_to_end(scanner)
+        }
+    }
+
+    fn entity(&mut self, scanner: &mut Scanner<'_>) -> Option<()> {
+        let is_parameter = scanner.spaces().then(|| scanner.eat("%"))?;
+        scanner.spaces();
+        let name = scanner.name()?;
+        scanner.spaces();
+        let text = match skip_external_id(scanner)? {
+            true => String::new(),
+            false => replacement_text(scanner.quoted()?)?,
+        };
+        if !is_parameter {
+            self.declared
+                .entry(name.to_owned())
+                .or_insert_with(|| text.into());
+        }
+        skip_to_end(scanner)
+    }
+}
+
+/// Whether `SYSTEM "…"` or `PUBLIC "…" "…"` came next; `None` if it is malformed.
+fn skip_external_id(scanner: &mut Scanner<'_>) -> Option<bool> {
+    let forms = [("SYSTEM", 1), ("PUBLIC", 2)];
+    let literals = forms
+        .into_iter()
+        .find(|(word, _)| scanner.eat(word))
+        .map_or(0, |(_, count)| count);
+    for _ in 0..literals {
+        scanner.spaces().then(|| scanner.quoted())??;
+    }
+    scanner.spaces();
+    Some(literals > 0)
+}
+
+fn skip_to_end(scanner: &mut Scanner<'_>) -> Option<()> {
+    loop {
+        scanner.take_while(|c| !matches!(c, '"' | '\'' | '<' | '>'));
+        if scanner.eat(">") {
+            return Some(());
+        }
+        scanner.quoted()?;
+    }
+}
+
+/// References to characters are replaced at the declaration, and those to entities at each use.
+fn replacement_text(literal: &str) -> Option<String> {
+    let (mut scanner, mut text) = (Scanner(literal), String::new());
+    while let Some(before) = scanner.until("&#") {
+        text.push_str(before);
+        text.push(numbered_character(scanner.until(";")?)?);
+    }
+    Some(text + scanner.0)
+}

@@ -46,7 +46,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_amop = 2602;
-        |_| for ((class, strategy, operator), oid) in members().zip(10_000..);
+        |env| for ((class, strategy, operator), oid) in members(env).zip(10_000..);
         oid: oid = Oid(oid),
         amopfamily: oid = class.family,
         amoplefttype: oid = class.input,
@@ -102,10 +102,10 @@ pub fn family_name(class: &OperatorClass) -> &'static str {
 }
 
 /// The operators of the default classes, with their strategy numbers.
-fn members() -> impl Iterator<Item = (&'static OperatorClass, i16, Oid)> {
+fn members(env: &Env) -> impl Iterator<Item = (&'static OperatorClass, i16, Oid)> {
     operator_classes::ALL
         .iter()
-        .filter(|class| class.is_default)
+        .filter(|class| class.is_default && class.home(&env.catalog).is_some())
         .flat_map(|class| {
             let symbols: &[&str] = if class.method == "hash" {
                 &["="]

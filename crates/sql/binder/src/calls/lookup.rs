@@ -115,8 +115,8 @@ impl Binder<'_> {
             .collect())
     }
 
-    /// Whether a user's function stands in for one of `fuzzystrmatch`. Earlier versions created that
-    /// extension without its functions, so a database may have both.
+    /// Whether a user's function stands in for one of `fuzzystrmatch`. Earlier versions created
+    /// that extension without its functions, so a database may have both.
     fn is_replaced(&self, function: &Descriptor, schema: Option<&str>) -> bool {
         let is_found = |own: Oid| match schema {
             Some(schema) => self.catalog.schema_name(own) == schema,

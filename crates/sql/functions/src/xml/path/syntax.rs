@@ -1,7 +1,7 @@
 //! The grammar of XPath 1.0.
 
 use meridian_sql_types::error::state;
-use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::xml::{is_space, names};
 use meridian_sql_types::{SqlError, SqlResult};
@@ -174,10 +174,12 @@ impl<'a> Parser<'a> {
 
     /// A name without a colon.
     fn name(&mut self) -> Option<&'a str> {
-        let end = self
+        let characters = self
             .rest
-            .find(|c| c == ':' || !names::is_part(c))
-            .unwrap_or(self.rest.len());
+            .chars()
+            .paced()
+            .take_while(|c| *c != ':' && names::is_part(*c));
+        let end = characters.map(char::len_utf8).sum();
         self.rest.starts_with(starts_name).then(|| self.take(end))
     }
 
@@ -197,7 +199,13 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&mut self) -> Option<f64> {
-        let digits = |from: usize| from + self.rest[from..].bytes().take_while(u8::is_ascii_digit).count();
+        let digits = |from: usize| {
+            from + self.rest[from..]
+                .bytes()
+                .paced()
+                .take_while(u8::is_ascii_digit)
+                .count()
+        };
         let mut end = digits(0);
         if self.rest[end..].starts_with('.') {
             end = digits(end + 1);

@@ -86,7 +86,7 @@ impl<'a> Query<'a> {
                 });
                 wants_operand = true;
             } else if scanner.rest.is_empty() && pending.is_empty() {
-                // The stored text has a pair of parentheses for some operators, and must be read too.
+                // The limit above leaves room for the parentheses that the stored text adds.
                 return match query.0.len() {
                     ..=MAX_LABELS => Ok(query),
                     _ => Err(SqlError::over_limit("ltxtquery is too large")),

@@ -19,7 +19,7 @@ const FILLER: [u8; 2] = [0xff, 0xfe];
 
 /// Pairs of digits. Any pair may be followed by a separator, which is always the same.
 fn octets(mut text: &str) -> Option<Vec<u8>> {
-    let separator = text.chars().find(|c| ":-.".contains(*c)).unwrap_or(':');
+    let separator = text.chars().take(24).find(|c| ":-.".contains(*c)).unwrap_or(':');
     let mut octets = Vec::new();
     while !text.is_empty() && octets.len() <= 8 {
         let (digits, rest) = text.split_at_checked(2).filter(|_| !text.starts_with('+'))?;

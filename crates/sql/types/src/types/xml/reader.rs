@@ -1,7 +1,7 @@
 //! Checks that a text is well-formed, and reports its parts.
 //!
 //! `quick-xml` finds the markup and pairs the tags. The rules for names, characters, entities and
-//! the top level are checked here. Namespaces are not: a value may use a prefix without declaring it.
+//! the top level are checked here. Namespaces are not: a value may use an undeclared prefix.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -204,7 +204,7 @@ impl Reader<'_> {
     }
 
     fn characters(&mut self, text: &str) -> SqlResult<()> {
-        if self.depth == 0 && text.chars().all(is_space) {
+        if self.depth == 0 && text.chars().paced().all(is_space) {
             return if self.is_document {
                 Ok(())
             } else {

@@ -91,13 +91,6 @@ impl Binder<'_> {
                 ],
             ),
             ("xmlpi", [target, data @ ..]) => {
-                if word(target).eq_ignore_ascii_case("xml") {
-                    let detail = format!(
-                        "XML processing instruction target name cannot be \"{}\".",
-                        word(target)
-                    );
-                    return Err(SqlError::syntax("invalid XML processing instruction").detail(detail));
-                }
                 let data = data
                     .iter()
                     .map(|data| self.xml_argument(&data.value, TEXT, "XMLPI"));

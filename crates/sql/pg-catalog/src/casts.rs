@@ -59,7 +59,7 @@ fn is_binary_coercible(from: Oid, to: Oid) -> bool {
     let is_alike = matches!(
         (from, to),
         (
-            Oid::TEXT | Oid::VARCHAR | Oid::PG_NODE_TREE,
+            Oid::TEXT | Oid::VARCHAR | Oid::PG_NODE_TREE | Oid::XML,
             Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR
         ) | (Oid::CIDR, Oid::INET)
             | (Oid::BIT | Oid::VARBIT, Oid::BIT | Oid::VARBIT)

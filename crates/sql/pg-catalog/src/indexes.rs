@@ -182,6 +182,21 @@ fn class_clause(env: &Env, table: &Table, index: &Index, key: &IndexColumn) -> O
     })
 }
 
+/// The operator of a key in an exclusion constraint. PostgreSQL finds that of an extension's type
+/// only in the schema of the extension.
+fn operator_clause(env: &Env, table: &Table, index: &Index, key: &IndexColumn, symbol: &str) -> String {
+    let extension = operator_class(env, table, index, key).and_then(|class| class.input.extension());
+    match extension.and_then(|name| env.catalog.extension_schema(name)) {
+        Some(schema) if !names::is_visible(env, schema, symbol, |_, _, _| None) => {
+            format!(
+                " WITH OPERATOR({}.{symbol})",
+                quoted(env, env.catalog.schema_name(schema))
+            )
+        }
+        _ => format!(" WITH {symbol}"),
+    }
+}
+
 fn options_list(env: &Env, options: &[(String, String)]) -> Option<String> {
     let shown = options
         .iter()
@@ -281,7 +296,11 @@ pub(super) fn clauses(
             (true, true) => " DESC",
             (true, false) => " DESC NULLS LAST",
         };
-        text.extend(operators.get(at).map(|operator| format!(" WITH {operator}")));
+        text.extend(
+            operators
+                .get(at)
+                .map(|symbol| operator_clause(env, table, index, key, symbol)),
+        );
         text
     });
     let keys: Vec<String> = keys.collect();

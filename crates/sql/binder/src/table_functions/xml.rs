@@ -97,7 +97,9 @@ impl Binder<'_> {
                 let path = column.path.map(|path| self.xml_argument(path, TEXT, CONSTRUCT));
                 paths.push(path.transpose()?.unwrap_or_else(|| name.clone()));
                 names.push(name);
-                oids.push(oid_constant(self.base_of(ty.oid)));
+                // As in PostgreSQL, a domain over `xml` gets the text of its node.
+                let base = self.base_of(ty.oid);
+                oids.push(oid_constant(if base == Oid::XML { ty.oid } else { base }));
             }
             cells.push((column, ty, if column.is_ordinality { 0 } else { paths.len() }));
         }
@@ -136,7 +138,7 @@ impl Binder<'_> {
     /// `cell`: a row, and the index of the column's text in it.
     fn xml_column(&mut self, column: &XmlColumn<'_>, ty: Type, cell: Vec<Expr>) -> SqlResult<Expr> {
         let base = self.base_of(ty.oid);
-        let function = if base == Oid::XML { &XML_CELL } else { &CELL };
+        let function = if ty.oid == Oid::XML { &XML_CELL } else { &CELL };
         // An explicit cast to the length would cut a value that is too long.
         let mut value = self.coerce(
             Expr::call(function, cell, function.result),

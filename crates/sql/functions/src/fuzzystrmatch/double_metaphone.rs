@@ -41,7 +41,11 @@ fn letters(text: &str) -> Vec<u8> {
     word
 }
 
-fn respell(word: &mut [u8]) {
+fn respell(word: &mut Vec<u8>) {
+    // This W sounds both as the start of the word and as that of a Polish ending.
+    if word.starts_with(b"WICZ") || word.starts_with(b"WITZ") {
+        word.splice(..0, *b"WA");
+    }
     let is_germanic = word.starts_with(b"VAN ") || word.starts_with(b"VON ");
     for at in 0..word.len() {
         let is_in_cluster = word[..at].last().is_some_and(|last| b"CST".contains(last));

@@ -1,6 +1,6 @@
 //! What the scripts for `ltree`, `fuzzystrmatch` and `xml` cannot record from PostgreSQL 15.
 
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, answer};
 
 /// The answers are those of PostgreSQL 18.
 #[tokio::test]
@@ -20,6 +20,30 @@ async fn labels_and_functions_of_later_versions_work() {
         a: SELECT daitch_mokotoff('François') => {796540,796440}
         a: SELECT daitch_mokotoff('12') IS NULL => t";
     Nodes::open().await.run(script).await;
+}
+
+#[tokio::test]
+async fn the_planner_chooses_the_index_of_paths() {
+    let nodes = Nodes::open().await;
+    let script = "
+        a: CREATE EXTENSION ltree; CREATE TABLE t (id int PRIMARY KEY, p ltree)
+        a: INSERT INTO t SELECT i, format('r.a%s.b%s', i % 50, i)::ltree FROM generate_series(1, 1000) i
+        a: CREATE INDEX paths ON t USING gist (p); ANALYZE t
+        a: DROP EXTENSION ltree => error 2BP01";
+    nodes.run(script).await;
+    for (condition, count) in [
+        ("p <@ 'r.a1'", "20"),
+        ("p @> 'r.a1.b1.c'", "1"),
+        ("p ~ 'r.a1.*'", "20"),
+        ("p ~ '*.b7'", "1"),
+        ("p @ 'b7 | b8'", "2"),
+        ("p ? '{r.a1.b1,r.a2.*}'", "21"),
+    ] {
+        let query = format!("SELECT count(*) FROM t WHERE {condition}");
+        assert_eq!(answer(&nodes.a, &query).await, count, "{condition}");
+        let plan = answer(&nodes.a, &format!("EXPLAIN {query}")).await;
+        assert!(plan.contains("Scan using paths"), "{condition}: {plan}");
+    }
 }
 
 #[tokio::test]
@@ -60,6 +84,7 @@ async fn functions_of_users_come_before_those_of_fuzzystrmatch() {
         a: CREATE FUNCTION soundex(text) RETURNS text LANGUAGE sql AS $$SELECT 'own'$$
         a: CREATE VIEW after AS SELECT soundex('a')
         b: SELECT soundex('a') || public.soundex('a') || text_soundex('a') => ownownA000
-        b: TABLE before; TABLE after => A000 own";
+        b: TABLE before; TABLE after => A000 own
+        a: DROP EXTENSION fuzzystrmatch => error 2BP01";
     Nodes::open().await.run(script).await;
 }

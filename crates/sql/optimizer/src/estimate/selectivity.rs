@@ -1,10 +1,10 @@
 //! Selectivity estimation: the fraction of the rows for which predicates are true.
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::function::Comparison;
-use meridian_sql_types::Datum;
+use meridian_sql_ir::function::{Comparison, Descriptor};
 use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, Oid};
 
 use super::distribution::Distribution;
 use super::{DEFAULT_DISTINCT, DEFAULT_SELECTIVITY, Estimator};
@@ -27,6 +27,15 @@ const MAX_OPERAND_BYTES: usize = 2_000;
 const DEFAULT_ELEMENTS: f64 = 10.0;
 /// Patterns are tried on the values of the sample, which takes too long with longer ones.
 const MAX_PATTERN_BYTES: usize = 100;
+
+/// Whether an operator tests paths of `ltree` against a pattern, which few of them usually match.
+fn matches_labels(function: &Descriptor) -> bool {
+    matches!(function.name, "~" | "@")
+        && function
+            .args
+            .iter()
+            .any(|ty| matches!(*ty, Oid::LQUERY | Oid::LTXTQUERY))
+}
 
 /// The bounds of one key: the fraction of the rows below each. The inner `None`: unknown.
 struct Range<'r> {
@@ -158,7 +167,9 @@ impl Estimator<'_> {
                 };
                 self.sampled_pattern(condition).unwrap_or(default)
             }
-            (Kind::Call { function, .. }, _) if CONTAINMENTS.contains(&function.name) => {
+            (Kind::Call { function, .. }, _)
+                if CONTAINMENTS.contains(&function.name) || matches_labels(function) =>
+            {
                 self.sampled_containment(condition).unwrap_or(CONTAINMENT)
             }
             (Kind::Subquery(_) | Kind::IsDistinct(..), _) => 0.5,

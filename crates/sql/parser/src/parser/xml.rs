@@ -57,10 +57,7 @@ impl Parser<'_> {
                     self.choice(&[("preserve whitespace", "PRESERVE"), ("strip whitespace", "STRIP")]);
                 vec![form, text, word(spaces.unwrap_or("STRIP"))]
             }
-            "xmlpi" => [self.xml_name()?]
-                .into_iter()
-                .chain(self.after(",", Self::expr)?)
-                .collect(),
+            "xmlpi" => self.xml_instruction()?,
             "xmlroot" => self.xml_root()?,
             "xmlserialize" => self.xml_serialize()?,
             _ => self.list(Self::expr)?,
@@ -73,9 +70,9 @@ impl Parser<'_> {
     }
 
     /// `NAME label`
-    fn xml_name(&mut self) -> SqlResult<Expr> {
+    fn xml_name(&mut self) -> SqlResult<String> {
         self.expect("name")?;
-        Ok(word(&names::from_identifier(&self.label()?.value, false)))
+        Ok(names::from_identifier(&self.label()?.value, false))
     }
 
     /// `value [AS label]`, of an attribute or of an element of a forest.
@@ -103,12 +100,24 @@ impl Parser<'_> {
     }
 
     fn xml_element(&mut self) -> SqlResult<Vec<Argument>> {
-        let mut arguments = vec![positional(self.xml_name()?)];
+        let mut arguments = vec![positional(word(&self.xml_name()?))];
         if self.peek(2) == "(" {
             arguments.extend(self.tuple_after(", xmlattributes", |parser| parser.xml_named("attribute"))?);
         }
         arguments.extend(self.list_after(",", Self::expr)?.into_iter().map(positional));
         Ok(arguments)
+    }
+
+    fn xml_instruction(&mut self) -> SqlResult<Vec<Expr>> {
+        let target = self.xml_name()?;
+        if target.eq_ignore_ascii_case("xml") {
+            let detail = format!("XML processing instruction target name cannot be \"{target}\".");
+            return Err(SqlError::syntax("invalid XML processing instruction").detail(detail));
+        }
+        Ok([word(&target)]
+            .into_iter()
+            .chain(self.after(",", Self::expr)?)
+            .collect())
     }
 
     fn xml_root(&mut self) -> SqlResult<Vec<Expr>> {

@@ -120,7 +120,8 @@ impl Binder<'_> {
     fn is_replaced(&self, function: &Descriptor, schema: Option<&str>) -> bool {
         let is_found = |own: Oid| match schema {
             Some(schema) => self.catalog.schema_name(own) == schema,
-            None => self.search_path.contains(&own),
+            // Stored definitions qualify the functions of users.
+            None => !self.is_stored() && self.search_path.contains(&own),
         };
         let mut routines = self.catalog.routines_named(function.name);
         routines.any(|routine| is_found(routine.schema) && routine.inputs().count() == function.args.len())

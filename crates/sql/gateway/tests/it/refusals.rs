@@ -62,8 +62,9 @@ async fn huge_numerics_heed_the_timeout() {
 #[tokio::test]
 async fn missing_functions_of_extensions_are_not_taken_for_misspelt() {
     let script = "
-        a: SELECT armor('a') => error 42883
-        a: CREATE EXTENSION pgcrypto
+        a: SELECT gin_numeric_cmp(1, 2) => error 42883
+        a: CREATE EXTENSION pgcrypto; CREATE EXTENSION btree_gin
+        a: SELECT gin_numeric_cmp(1, 2) => error 0A000
         a: SELECT public.pgp_sym_encrypt('a', 'b') => error 0A000";
     Nodes::open().await.run(script).await;
 }

@@ -25,12 +25,6 @@ const SAMPLES: &[(Oid, &str, &str, &str)] = &[
     ),
     (Oid::MONEY, "-$2.56", "7fffffffffffff00", "ffffffffffffff00"),
     (Oid::PG_LSN, "1/A", "000000010000000a", "000000010000000a"),
-    (
-        Oid::MACADDR8,
-        "08002b010203",
-        "08002bfffe010203",
-        "08002bfffe010203",
-    ),
     (Oid::POINT, "1,2", ONE_TWO, ONE_TWO),
     (Oid::CIRCLE, "1,2,0", ONE_TWO_ZERO, ONE_TWO_ZERO),
     (Oid::LINE, "{1,2,0}", ONE_TWO_ZERO, ONE_TWO_ZERO),

@@ -363,7 +363,7 @@ impl Binder<'_> {
         let function = self.collated_variant(function, &args)?;
         Ok(match is_variadic {
             true => Expr::new(Kind::VariadicCall { function, args }, ty),
-            false => Expr::call(function, args, ty),
+            false => self.with_large_object_comment(Expr::call(function, args, ty))?,
         })
     }
 }

@@ -115,7 +115,7 @@ impl Binder<'_> {
     }
 
     /// The value, or NULL if an outer join has found no row of the range.
-    fn unless_missing(&self, range: &Range, value: Expr) -> Expr {
+    pub(crate) fn unless_missing(&self, range: &Range, value: Expr) -> Expr {
         match range.marker.clone() {
             Some(marker) => null_when(is_null(marker), value),
             None => value,
@@ -124,13 +124,9 @@ impl Binder<'_> {
 
     fn system_column(&mut self, range: &Range, name: &str) -> SqlResult<Expr> {
         self.refuse_unreadable(range.relation.filter(|_| range.has_unreadable))?;
-        // Programs tell the inserted rows of an upsert by `xmax = 0`.
-        if let ("xmax", Some(is_updated)) = (name, &range.is_updated) {
-            let xid = |number| Expr::constant(Datum::Oid(Oid(number)), Oid::XID);
-            let cases = vec![(is_updated.clone(), xid(1))];
-            return Ok(Expr::new(Kind::Case(cases, Box::new(xid(0))), Oid::XID));
-        }
         match (name, range.relation) {
+            ("xmin", _) => self.xmin_of(range),
+            ("xmax", _) => self.xmax_of(range),
             ("tableoid", Some(relation))
                 if self.catalog.table(relation).is_some_and(|it| it.is_partitioned()) =>
             {
@@ -139,7 +135,7 @@ impl Binder<'_> {
             ("tableoid", Some(relation)) => Ok(self.unless_missing(range, oid_constant(relation))),
             ("ctid", _) if !range.key.is_empty() => Ok(self.ctid_of(range)),
             _ => Err(SqlError::unsupported(format!("the system column {name}"))
-                .hint("To find out whether a row has changed, keep a version in a column of your own.")),
+                .hint("To find out whether a row has changed, use xmin.")),
         }
     }
 }

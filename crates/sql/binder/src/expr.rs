@@ -55,6 +55,7 @@ pub(crate) struct State {
     pub(crate) last_collate: Option<Location>,
     /// Whether the statement has used `ctid` so far.
     pub(crate) has_ctid: bool,
+    pub(crate) xmins: crate::xmin::References,
     /// Whether the expressions of an index from before cluster version 9 are being bound.
     pub(crate) is_in_old_index: bool,
     /// The name of the column of each scalar subquery, by the subquery's offset.

@@ -18,6 +18,7 @@ use crate::locks::{Inherited, Locks};
 use crate::names::Found;
 use crate::query::value_of;
 use crate::scope::{Range, Scope, ScopeColumn, Visibility};
+use crate::xmin::Xmin;
 
 /// Each item of FROM makes the plan one level deeper.
 const MAX_RANGES: usize = 1_000;
@@ -176,7 +177,7 @@ impl Binder<'_> {
             Found::System(relation) => {
                 self.require_readable(relation)?;
                 let (ids, range) = self.system_row(relation);
-                return Ok(Leaf::new(Plan::System(relation, ids), range));
+                return Ok(Leaf::new(self.system_plan(relation, ids)?, range));
             }
         };
         let (oid, lock) = (object.oid(), self.level.locking.of(shown));
@@ -197,7 +198,7 @@ impl Binder<'_> {
             }
             Object::Table(table) => {
                 let table = Arc::new(table.clone());
-                let (ids, range) = self.table_row(&table);
+                let (ids, range) = self.stored_row(&table);
                 let locks = lock
                     .iter()
                     .map(|clause| RowLock {
@@ -237,6 +238,15 @@ impl Binder<'_> {
         (ids, Range::of_table(table, values))
     }
 
+    /// The same for a row that is read from the store, and so has `xmin`.
+    pub(crate) fn stored_row(&mut self, table: &Table) -> (Vec<ColumnId>, Range) {
+        let (ids, mut range) = self.table_row(table);
+        if !table.stands_for_view() {
+            range.xmin = Xmin::of(&ids);
+        }
+        (ids, range)
+    }
+
     /// New columns for those of a table or view, and references to them.
     pub(crate) fn stored_columns(&mut self, columns: &[Column]) -> (Vec<ColumnId>, Vec<Expr>) {
         let new = |column: &Column| {
@@ -263,6 +273,7 @@ impl Binder<'_> {
         let range = Range {
             relation: Some(oid),
             has_system_columns: !relation.is_view(),
+            xmin: Xmin::Computed,
             ..Range::new(relation.name, columns)
         };
         (ids, range)

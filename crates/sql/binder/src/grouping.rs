@@ -249,7 +249,7 @@ impl Binder<'_> {
                 .map(|column| &column.value)
                 .chain(&range.key)
                 .chain(&range.marker);
-            values.any(|value| is_column(value, id))
+            values.any(|value| is_column(value, id)) || self.exprs.xmins.column(range) == Some(id)
         };
         self.level
             .ranges
@@ -262,7 +262,11 @@ impl Binder<'_> {
     fn ungrouped(&self, id: ColumnId, is_in_subquery: bool) -> SqlError {
         let name = self.range_with(id).map_or_else(String::new, |range| {
             let column = range.columns.iter().find(|column| is_column(&column.value, id));
-            format!("{}.{}", range.name, column.map_or("*", |column| &column.name))
+            let other = match self.exprs.xmins.column(range) == Some(id) {
+                true => "xmin",
+                false => "*",
+            };
+            format!("{}.{}", range.name, column.map_or(other, |column| &column.name))
         });
         let what = match is_in_subquery {
             true => format!("subquery uses ungrouped column \"{name}\" from outer query"),

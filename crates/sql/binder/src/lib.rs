@@ -44,6 +44,7 @@ mod from;
 mod grouping;
 mod inline;
 mod joins;
+mod large_objects;
 mod level;
 mod locks;
 mod mentions;
@@ -74,6 +75,7 @@ mod values;
 mod variables;
 mod windows;
 mod with;
+mod xmin;
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -19,6 +19,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::scope::Visibility;
 use crate::with::with_ctes;
+use crate::xmin::Xmin;
 use crate::{Binder, Clause};
 use target::{Command, Target};
 
@@ -77,7 +78,7 @@ impl Binder<'_> {
         from: &[ast::FromItem],
         filter: Option<&ast::Expr>,
     ) -> SqlResult<(Plan, Vec<ColumnId>)> {
-        let (ids, stored) = self.table_row(&target.table);
+        let (ids, stored) = self.stored_row(&target.table);
         let (range, conditions) = self.target_row(target, stored)?;
         let mut plan = Plan::Scan(target.table.clone(), ids.clone());
         if let Some(view) = self
@@ -119,7 +120,12 @@ impl Binder<'_> {
         assigned: Vec<usize>,
         returning: &[ast::SelectItem],
     ) -> SqlResult<Query> {
-        let (mut columns, stored) = self.table_row(&target.table);
+        let (mut columns, mut stored) = self.table_row(&target.table);
+        stored.xmin = match &operation {
+            _ if target.table.stands_for_view() => Xmin::Unknown,
+            Operation::Delete { old } => old.first().copied().map_or(Xmin::Unknown, Xmin::Deleted),
+            _ => Xmin::Written,
+        };
         let (mut range, conditions) = self.target_row(target, stored)?;
         if let Operation::Insert { values: _, conflict } = &operation {
             let mut is_updated = Expr::boolean(false);
@@ -135,7 +141,7 @@ impl Binder<'_> {
             range.is_updated = Some(is_updated);
         }
         let rules = self.needed_rules(&target.table, &input, &operation)?;
-        let plan = Plan::Modify(Box::new(Modify {
+        let mut plan = Plan::Modify(Box::new(Modify {
             table: target.table.clone(),
             rules: Arc::new(TableRules {
                 assigned,
@@ -157,9 +163,15 @@ impl Binder<'_> {
         if items.is_empty() && !returning.is_empty() {
             return Err(SqlError::syntax("RETURNING must have at least one column"));
         }
+        if self.exprs.xmins.has_written
+            && let Plan::Modify(modify) = &mut plan
+        {
+            Arc::make_mut(&mut modify.rules).returns_xmin = true;
+        }
         let mut query = self.projected(plan, items)?;
         self.settle_columns(&mut query)?;
         self.secure_modification(target, &mut query.plan)?;
+        self.exprs.xmins.provide(&mut query.plan);
         Ok(query)
     }
 }

@@ -154,6 +154,7 @@ impl Binder<'_> {
         if !locking.is_empty() && !locks.is_empty() {
             query.plan = Plan::Lock(Box::new(query.plan), std::mem::take(&mut locks));
         }
+        self.exprs.xmins.provide(&mut query.plan);
         Ok((with_ctes(ctes, query), locks))
     }
 

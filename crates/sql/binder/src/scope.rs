@@ -9,6 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::access::Access;
+use crate::xmin::Xmin;
 
 /// The source of a column that comes from no relation.
 pub(crate) const COMPUTED: (Oid, i16) = (Oid(0), 0);
@@ -70,6 +71,7 @@ pub(crate) struct Range {
     pub(crate) has_unreadable: bool,
     /// The key under which a table stores the row.
     pub(crate) key: Vec<Expr>,
+    pub(crate) xmin: Xmin,
     /// In RETURNING of INSERT, whether ON CONFLICT has updated the row.
     pub(crate) is_updated: Option<Expr>,
     /// Whether it is a function with one result, which its name then stands for.

@@ -15,6 +15,9 @@ impl Ddl<'_> {
         match target {
             CommentTarget::Object { kind, name } => self.comment_on_object(*kind, name, text).await?,
             CommentTarget::Trigger(trigger) => self.comment_on_trigger(trigger, text)?,
+            CommentTarget::LargeObject(object) => {
+                Box::pin(self.comment_on_large_object(object, text.as_deref())).await?
+            }
             CommentTarget::Column { relation, name } => {
                 let oid = self.owned_oid(relation)?;
                 let Some(object) = self

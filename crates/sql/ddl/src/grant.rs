@@ -146,6 +146,10 @@ impl Ddl<'_> {
                     }
                 }
             }
+            GrantTarget::LargeObjects(objects) => {
+                let change = self.privilege_change(change, false)?;
+                Box::pin(self.grant_on_large_objects(objects, &change)).await?;
+            }
             GrantTarget::Languages(names) => {
                 let change = self.privilege_change(change, false)?;
                 for name in names {
@@ -263,7 +267,12 @@ impl Ddl<'_> {
     }
 
     /// The stored ACL of an object after as much of a change as the user may make.
-    fn changed_acl(&mut self, object: Protected<'_>, change: &Change, asked: Privileges) -> SqlResult<Acl> {
+    pub(super) fn changed_acl(
+        &mut self,
+        object: Protected<'_>,
+        change: &Change,
+        asked: Privileges,
+    ) -> SqlResult<Acl> {
         let (roles, user) = (&self.context.roles, &self.context.user);
         let (by, allowed) = object.grantor(roles, user, asked);
         let (held, grantable) = object.held(roles, user);

@@ -22,6 +22,7 @@ mod expressions;
 mod extension;
 mod frame;
 mod grant;
+mod large_objects;
 mod locks;
 mod numbers;
 mod owned;
@@ -264,6 +265,9 @@ impl<'a> Ddl<'a> {
             ast::Ddl::AlterObject(alter) => self.alter_object(alter).await,
             ast::Ddl::AlterSequence(alter) => self.alter_sequence(alter).await,
             ast::Ddl::AlterEnum(alter) => self.alter_enum(alter),
+            ast::Ddl::AlterLargeObject { object, owner } => {
+                Box::pin(self.alter_large_object(object, owner)).await
+            }
             ast::Ddl::Type(statement) => Box::pin(self.type_statement(statement)).await,
             ast::Ddl::AlterDatabase(alter) => self.alter_database(alter).await,
             ast::Ddl::AlterRole(alter) => self.alter_role(alter).await,

@@ -94,6 +94,7 @@ impl Ddl<'_> {
         for object in changed.collect::<Vec<_>>() {
             self.put(object);
         }
+        Box::pin(self.give_up_large_objects(roles, heir)).await?;
         for database in databases {
             self.note_consulted(database.key());
             if let Some(changed) = self.given_up(database, roles, heir) {
@@ -137,7 +138,12 @@ impl Ddl<'_> {
 
     /// The object after the roles have given it to the heir, or without one have given up their
     /// privileges for it. `None`: it stays as it is.
-    fn given_up<T: Owned>(&self, old: &T, roles: &BTreeSet<String>, heir: Option<&str>) -> Option<T> {
+    pub(super) fn given_up<T: Owned>(
+        &self,
+        old: &T,
+        roles: &BTreeSet<String>,
+        heir: Option<&str>,
+    ) -> Option<T> {
         let mut new = old
             .roles()
             .any(|role| roles.contains(role))

@@ -2,6 +2,9 @@
 //!
 //! The owner of the row can repeat them on a newer value instead of aborting the commit (R26). That
 //! must give what a replay would give. So nothing may depend on the number but its own bounds.
+//!
+//! The rest of both rows must be equal, so an addition writes no stamp. The row's `xmin` is then a
+//! digest, which changes with the number.
 
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
@@ -36,12 +39,27 @@ impl Writer<'_> {
             && let [(position, value)] = set
             && let Some(addition) = self.addition(modify, *position, value, old, new)
             && let Some(column) = self.table.columns.get(*position).map(|column| column.id)
+            && !self.needs_stamp(&addition)
         {
+            self.is_adding = true;
             if !self.run.has_met_large() && size::stored_row(new) < LONG_BYTES / 2 {
                 return self.place_addition(addition, column, &encode(&self.table, new));
             }
             self.next_update.get_or_insert_default().addition = Some((column, addition));
         }
+    }
+
+    /// Whether `xmin` would be wrong as a digest: the number may end as it was, or the client has
+    /// been told the stamp.
+    fn needs_stamp(&self, addition: &Addition) -> bool {
+        let transaction = &self.run.transaction;
+        addition.operand == 0
+            || transaction.held.stamp.is_shown()
+            || transaction
+                .additions
+                .lock()
+                .iter()
+                .any(|earlier| earlier.key == addition.key)
     }
 
     /// Notes an addition to a column of the row that is stored as these bytes. Its references are
@@ -104,7 +122,7 @@ impl Writer<'_> {
         let (Plan::Scan(scan), Some(column)) = (&modify.input, self.table.columns.get(position)) else {
             return false;
         };
-        if self.partitions.is_some() {
+        if self.partitions.is_some() || scan.reads_xmin() {
             return false;
         }
         let indexed = self

@@ -32,6 +32,8 @@
 //! | `checks` | the queues of these checks |
 //! | `parents`, `referring` | find the rows on the two sides of a foreign key |
 //! | `locks` | the row and table locks of a transaction |
+//! | `stamps` | what `xmin` shows |
+//! | `large_objects` | `lo_open` and its relatives |
 //! | `additions` | finds updates that commute |
 //! | `claims` | unique indexes during their backfill |
 //! | `measure`, `counts` | EXPLAIN ANALYZE; the scans and rows of each table and index |
@@ -66,6 +68,7 @@ mod items;
 mod join;
 mod key_types;
 mod large;
+mod large_objects;
 mod limits;
 mod locks;
 mod lookup_join;
@@ -96,6 +99,7 @@ pub mod slots;
 mod snapshot;
 mod sort;
 mod spill;
+mod stamps;
 mod stream;
 mod subquery;
 mod tables;
@@ -119,6 +123,7 @@ pub use duplicates::{not_unique, shown};
 pub use foreign_keys::{CheckKind, PendingCheck};
 pub use items::index_entries;
 pub use large::{LargeReader, chunks_of, load_row, loaded_bytes};
+pub use large_objects::{LargeObjects, writes_large_objects};
 pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
 pub use locks::{
@@ -140,6 +145,7 @@ pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState,
 pub use signals::{Signal, Signals};
 pub use spill::{KeySet, SharedRows, Spool};
 pub use spill::{TempFile, TempFiles, TempSpace};
+pub use stamps::Stamps;
 pub use triggers::TriggerCall;
 pub use write::{IndexGaps, NetPass, RecordedTables, Records, Refit, RefitPass, Writer};
 

@@ -61,6 +61,9 @@ impl ExecutionContext {
         if modify.mode != WriteMode::Chunks {
             self.freeze()?;
         }
+        if modify.rules.returns_xmin {
+            self.transaction.held.stamp.show();
+        }
         let acting = self.acting_on(&modify.table, &env);
         let mut modifier = Modifier {
             modify,

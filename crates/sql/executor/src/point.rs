@@ -362,7 +362,9 @@ impl<'a> Evaluation<'a> {
                 return None;
             }
         }
-        Some(row.finish())
+        let mut plain = row.finish();
+        meridian_sql_ir::xmin::keep(&scan.table, stored, &mut plain).ok()?;
+        Some(plain)
     }
 
     fn join(&mut self, join: &'a Join, env: &Env) -> Option<Vec<Row>> {

@@ -162,7 +162,7 @@ pub fn append_entries(
     entries: &mut Vec<Entry>,
 ) -> SqlResult<()> {
     let first = entries.len();
-    let stored = stored.unwrap_or_else(|| packed_row(table, values, packer));
+    let stored = stored.unwrap_or_else(|| packed_row(table, values, None, packer));
     append_stored(table, rules, values, stored, env, packer, entries)?;
     for (position, index) in table.indexes.iter().enumerate() {
         if let Some(row) = entries.get(first).filter(|_| index.is_inverted()) {
@@ -178,11 +178,12 @@ pub(crate) fn append_ordered(
     table: &Table,
     rules: &TableRules,
     values: &Row,
+    stamp: Option<u32>,
     env: &Acting,
     packer: &mut RowPacker,
     entries: &mut Vec<Entry>,
 ) -> SqlResult<()> {
-    let stored = packed_row(table, values, packer);
+    let stored = packed_row(table, values, stamp, packer);
     append_stored(table, rules, values, stored, env, packer, entries)
 }
 
@@ -303,13 +304,18 @@ fn entry_value(table: &Table, index: &Index, rest: &Bytes, values: &[Datum]) -> 
     covering_value(rest, &included).into()
 }
 
-/// The stored form of a row.
+/// The stored form of a row without a stamp.
 pub(crate) fn encode(table: &Table, values: &[Datum]) -> Bytes {
-    packed_row(table, values, &mut RowPacker::default())
+    stamped(table, values, None)
+}
+
+/// The stored form of a row.
+pub(crate) fn stamped(table: &Table, values: &[Datum], stamp: Option<u32>) -> Bytes {
+    packed_row(table, values, stamp, &mut RowPacker::default())
 }
 
 #[inline]
-fn packed_row(table: &Table, values: &[Datum], packer: &mut RowPacker) -> Bytes {
+fn packed_row(table: &Table, values: &[Datum], stamp: Option<u32>, packer: &mut RowPacker) -> Bytes {
     let next = Datum::Int8(table.next_column.into());
     // NULLs are not stored. So a row says which columns it knows, if there are some that older rows
     // lack.
@@ -332,25 +338,31 @@ fn packed_row(table: &Table, values: &[Datum], packer: &mut RowPacker) -> Bytes 
     let mut out = packer.values.buffer(match lengths.sum::<usize>() {
         // Growing by doubling would take twice the memory of a large value.
         bytes @ LARGE_BYTES.. => bytes + 32 * (values.len() + 1),
-        bytes => bytes + 4,
+        bytes => bytes + 4 + row::stamp::BYTES,
     });
-    row::encode_columns(known.into_iter().chain(columns), &mut out);
+    let stamp = stamp.map(row::stamp::value);
+    let own = known.into_iter().chain(stamp.iter().map(|stamp| (0, stamp)));
+    row::encode_columns(own.chain(columns), &mut out);
     packer.values.pack(out)
 }
 
 /// The stored form of a rewritten row, or the first column whose NOT NULL it violates. A column
 /// that `is_carried` keeps its bytes from the `old` row, whose large values are loaded. No column
-/// of the table may have a missing value.
+/// of the table may have a missing value. `keeps_stamp`: no value changes.
 pub fn rewritten_row<'t>(
     table: &'t Table,
     values: &[Datum],
     is_carried: &[bool],
     old: &[u8],
+    keeps_stamp: bool,
     packer: &mut RowPacker,
 ) -> SqlResult<Result<Bytes, &'t Column>> {
     let given = values.iter().filter(|value| !value.is_null());
     let added: usize = given.map(|value| size::heap(value) + 32).sum();
     let mut new = row::large::Builder::in_buffer(packer.values.buffer(old.len() + added));
+    if keeps_stamp && let Some(stamp) = row::stamp::read(old)? {
+        new.add_value(0, &row::stamp::value(stamp));
+    }
     let mut old = row::Reader::new(old)?;
     for ((column, value), is_carried) in table.columns.iter().zip(values).zip(is_carried) {
         let has_value = match *is_carried {

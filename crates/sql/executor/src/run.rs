@@ -49,6 +49,8 @@ pub struct EngineScope {
     pub store: Arc<dyn Store>,
     /// The sequence values that this process has reserved.
     pub sequences: Arc<Sequences>,
+    /// The stamps that this process gives to transactions.
+    pub stamps: crate::Stamps,
     /// The keys that this process has found missing in outdated unique indexes.
     pub index_gaps: crate::IndexGaps,
     /// The time: microseconds since 2000-01-01 UTC.
@@ -130,6 +132,8 @@ pub struct TransactionScope {
     pub additions: Mutex<Vec<Addition>>,
     /// Its LISTEN, UNLISTEN and NOTIFY.
     pub signals: Seldom<crate::Signals>,
+    /// The large objects that it has open.
+    pub descriptors: Seldom<meridian_sql_ir::large_objects::Descriptors>,
     /// What it has written, for the limits.
     pub written: Written,
     /// It is a replay that has left out a new call of `setval`, so it must be discarded.
@@ -178,6 +182,7 @@ impl TransactionScope {
             rechecks: Seldom::default(),
             additions: Mutex::default(),
             signals: Seldom::default(),
+            descriptors: Seldom::default(),
             written: Written::default(),
             has_diverged: AtomicBool::new(false),
             next_event: AtomicU64::new(0),
@@ -285,6 +290,7 @@ pub struct ExecutionContext {
     /// Whether it changes rows that it has only seen in the entries of a secondary index.
     pub(crate) changes_unread_rows: AtomicBool,
     pub(crate) large: Mutex<Option<Box<crate::large::Notes>>>,
+    pub(crate) large_objects: OnceLock<Box<crate::large_objects::catalogs::Shown>>,
     pub(crate) nesting: Nesting,
     /// For CALL and DO: the engine's means by which the procedure may end transactions.
     pub control: OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
@@ -379,6 +385,7 @@ impl ExecutionContext {
             has_met_large: AtomicBool::new(false),
             changes_unread_rows: AtomicBool::new(false),
             large: Mutex::default(),
+            large_objects: OnceLock::new(),
             nesting: Nesting::default(),
             control: OnceLock::new(),
             opened_by: OnceLock::new(),

@@ -15,6 +15,7 @@
 //! | `gate` | the wait for an open ALTER SEQUENCE |
 //! | `pending` | what an open transaction has created, restarted or altered |
 //! | `transaction_ids` | `txid_current` |
+//! | `large_object_ids` | the OIDs of large objects |
 
 mod block;
 mod blocks;
@@ -22,6 +23,7 @@ mod demand;
 mod epochs;
 mod functions;
 mod gate;
+pub(crate) mod large_object_ids;
 mod pending;
 mod position;
 mod record;

@@ -64,6 +64,8 @@ pub struct Writer<'r> {
     move_step: u64,
     recorder: Option<Box<Recorder>>,
     pub(crate) next_update: Option<Box<NextUpdate>>,
+    /// Whether its next update is an addition, whose row gets no stamp.
+    pub(crate) is_adding: bool,
     /// Present if the table is partitioned, or a partition.
     pub(crate) partitions: Option<Box<Partitions<'r>>>,
 }
@@ -145,6 +147,7 @@ impl<'r> Writer<'r> {
             move_step: 0,
             recorder: None,
             next_update: None,
+            is_adding: false,
         }
     }
 

@@ -352,7 +352,9 @@ impl Catalog {
     pub fn table_stored_at(&self, storage: u32) -> Option<&Table> {
         // Until a table is rewritten, its storage id is its OID, which is much cheaper to look up.
         let original = self.table(Oid(storage)).filter(|table| table.storage == storage);
-        original.or_else(|| self.table(self.contents.last(Term::Storage(storage))?))
+        original
+            .or_else(|| crate::large_objects::table_stored_at(storage))
+            .or_else(|| self.table(self.contents.last(Term::Storage(storage))?))
     }
 
     /// The table or view with this [`Object::lock_id`].

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{Catalog, Completion, FIRST_OID, Index, Table, keys, split_covering};
 use crate::expr::Row;
 use crate::plan::TableScan;
+use crate::xmin;
 
 /// The type of arrays of bigint. In keys, an array of an enum looks like one.
 const BIGINTS: Oid = Oid(1016);
@@ -36,6 +37,9 @@ pub struct RowDecoder {
     /// By position. Storage compares enums without their labels.
     #[serde(skip)]
     completions: Vec<(usize, Completion)>,
+    /// The position of `xmin`, and the storage id of the table. Storage is never asked for it.
+    #[serde(skip)]
+    xmin: Option<(usize, u32)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -116,6 +120,10 @@ impl RowDecoder {
                 }));
             // A partition is read with the order of its parent's columns.
             decoder.stored.sort_by_key(|column| column.id);
+            if let Some(at) = table.xmin_position().filter(|at| is_projected(projection, *at)) {
+                decoder.stored.retain(|column| column.position != at);
+                decoder.xmin = Some((at, table.storage));
+            }
             return decoder;
         }
         let (included, mut left) = (included(table, index), Vec::new());
@@ -208,6 +216,9 @@ impl RowDecoder {
         }
         if !self.primary.is_empty() {
             decode_key(&self.primary, primary, row)?;
+        }
+        if let Some((position, storage)) = self.xmin {
+            *slot(row, position)? = Datum::Oid(Oid(xmin::of_row(value, storage)?));
         }
         for (position, completion) in &self.completions {
             completion.apply(slot(row, *position)?);

@@ -80,6 +80,8 @@ pub enum Feature {
     PublicationFilters,
     /// Large objects.
     LargeObjects,
+    /// Rows have the stamp of their writer.
+    RowStamps,
     /// CREATE COLLATION, and indexes in the order of a locale.
     Collations,
     /// Databases that are copies of a template, or in SQL_ASCII.
@@ -127,6 +129,7 @@ impl Feature {
             Self::WholePartitions
             | Self::PublicationFilters
             | Self::LargeObjects
+            | Self::RowStamps
             | Self::Collations
             | Self::DatabaseOptions
             | Self::FurtherTypes

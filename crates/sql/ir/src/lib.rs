@@ -12,6 +12,7 @@ pub mod expr;
 pub mod features;
 pub mod function;
 pub mod inverted;
+pub mod large_objects;
 pub mod liveness;
 pub mod logical;
 pub mod plan;
@@ -21,6 +22,7 @@ pub mod records;
 pub mod statistics;
 pub mod store;
 pub mod temp;
+pub mod xmin;
 
 pub use decoder::RowDecoder;
 pub use meridian_types::LockMode;

@@ -65,6 +65,8 @@ pub enum Needs {
     Databases,
     /// The last column holds the OID of a sequence, which its last value replaces.
     LastValues,
+    /// The comments on large objects are further rows.
+    LargeObjectComments,
     /// The rows are the locks of the cluster.
     Locks,
     /// `Catalog::subscriptions` is filled in.

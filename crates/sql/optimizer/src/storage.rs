@@ -116,6 +116,7 @@ impl Pass {
 fn is_possible(scan: &TableScan) -> bool {
     (scan.index == 0 || scan.is_index_only)
         && scan.union.is_empty()
+        && !scan.reads_xmin()
         && !(scan.is_reverse || scan.moves_nulls || scan.reads_single_keys())
         && scan.bounds().all(is_repeatable)
 }

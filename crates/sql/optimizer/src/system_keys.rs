@@ -323,7 +323,7 @@ fn is_small(plan: &Plan) -> bool {
         match operator {
             Plan::System(relation, _) => {
                 unrestricted += i32::from(!relation.is_empty);
-                is_plain &= relation.needs == Needs::Nothing;
+                is_plain &= matches!(relation.needs, Needs::Nothing | Needs::LargeObjectComments);
             }
             Plan::Filter(..) => unrestricted -= i32::from(is_lookup(operator)),
             Plan::Functions(calls, _) | Plan::ProjectSet(_, calls) => {

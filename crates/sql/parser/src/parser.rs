@@ -13,6 +13,7 @@ mod dml;
 mod explicit_operators;
 mod expr;
 mod from;
+mod large_objects;
 mod names;
 mod objects;
 mod operators_and_casts;

@@ -45,16 +45,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         ftrelid: oid, ftserver: oid, ftoptions: text_array,
     },
     relation! {
-        PG_CATALOG.pg_largeobject = 2613, is_restricted = true;
-        empty;
-        loid: oid, pageno: int4, data: bytea,
-    },
-    relation! {
-        PG_CATALOG.pg_largeobject_metadata = 2995;
-        empty;
-        oid: oid, lomowner: oid, lomacl: aclitem_array,
-    },
-    relation! {
         PG_CATALOG.pg_parameter_acl = 6243;
         empty;
         oid: oid, parname: text, paracl: aclitem_array,

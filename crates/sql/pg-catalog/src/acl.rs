@@ -130,7 +130,7 @@ fn default_list(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         "d" => Class::Database.defaults(&owner),
         "f" => Class::Function.defaults(&owner),
         "l" | "T" => Class::Type.defaults(&owner),
-        "L" => only(&[Privilege::Select, Privilege::Update]),
+        "L" => Class::LargeObject.defaults(&owner),
         "t" => only(&[Privilege::Create]),
         "F" | "S" => only(&[Privilege::Usage]),
         other => {

@@ -68,7 +68,12 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// The system columns that tables have.
-pub(super) const SYSTEM_COLUMNS: [(i32, &str, Oid); 2] = [(-6, "tableoid", Oid::OID), (-1, "ctid", Oid::TID)];
+pub(super) const SYSTEM_COLUMNS: [(i32, &str, Oid); 4] = [
+    (-6, "tableoid", Oid::OID),
+    (-4, "xmax", Oid::XID),
+    (-2, "xmin", Oid::XID),
+    (-1, "ctid", Oid::TID),
+];
 
 struct Attribute {
     relation: Oid,

@@ -3,7 +3,7 @@
 use meridian_sql_ir::catalog::{Object, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::{Datum, Oid};
 
 use crate::arguments::{int_at, oid_at, text_at, text_or_null};
@@ -14,7 +14,7 @@ use crate::keys;
 use crate::publications::PG_PUBLICATION;
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
-    PG_CATALOG.pg_description = 2609, keys = &[keys::oid("objoid")];
+    PG_CATALOG.pg_description = 2609, keys = &[keys::oid("objoid")], needs = Needs::LargeObjectComments;
     |env, scope| for ((class, oid, column), text) in
         scope.objects(&env.catalog).flat_map(|object| within(env, object));
     objoid: oid = oid,

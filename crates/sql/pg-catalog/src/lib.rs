@@ -31,6 +31,7 @@ mod information_schema;
 mod inquiries;
 mod jobs;
 pub mod keys;
+mod large_objects;
 pub mod names;
 mod operators;
 mod partitions;
@@ -88,6 +89,7 @@ pub fn relations() -> impl Iterator<Item = &'static Relation> {
         extensions::RELATIONS,
         indexes::RELATIONS,
         jobs::RELATIONS,
+        large_objects::RELATIONS,
         operators::RELATIONS,
         partitions::RELATIONS,
         policies::RELATIONS,

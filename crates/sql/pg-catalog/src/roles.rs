@@ -114,11 +114,7 @@ const PG_AUTHID: Oid = Oid(1260);
 /// The owner of an object as users see it. Where nobody logs in, one that is no role is shown as
 /// the bootstrap superuser.
 pub(super) fn shown_owner<'a>(env: &'a Env, owner: &'a str) -> &'a str {
-    let roles = &env.context.roles;
-    match roles.is_open() && owner != DATABASE_OWNER && !roles.exists(owner) {
-        true => bootstrap_user(&env.context),
-        false => owner,
-    }
+    meridian_sql_ir::privileges::inquiry::shown_owner(&env.context, owner)
 }
 
 pub(super) fn owner_oid(env: &Env, owner: &str) -> Oid {

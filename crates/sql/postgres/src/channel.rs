@@ -193,6 +193,17 @@ impl Channel {
             .write(row, columns, &[], self.session.context(), responses)
     }
 
+    /// Sends the result of a FunctionCall.
+    pub(crate) fn send_result(
+        &mut self,
+        value: &Datum,
+        ty: meridian_sql_types::Type,
+        format: Format,
+    ) -> SqlResult<()> {
+        self.rows
+            .write_result(value, ty, format, self.session.context(), &mut self.io.responses)
+    }
+
     /// COPY … FROM STDIN. The client's next data is read when the session has taken the last.
     pub(crate) async fn copy_in(&mut self, format: CopyFormat) -> Result<String, Stop> {
         self.io.responses.copy_in(format).map_err(Stop::Refused)?;

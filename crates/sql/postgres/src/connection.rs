@@ -2,6 +2,7 @@
 
 mod cursors;
 mod extended;
+mod function_call;
 mod notifications;
 mod replication;
 mod simple;
@@ -27,6 +28,7 @@ pub(crate) struct Connection {
     channel: Channel,
     interrupts: Interrupts,
     named: Named,
+    calls: function_call::Calls,
     /// The tag of the last Execute. It is sent when the next message has come: if that is Sync, the
     /// commit may still fail, and then the client gets the error in place of the tag.
     completed: Option<String>,
@@ -51,6 +53,7 @@ impl Connection {
             channel,
             interrupts,
             named: Named::default(),
+            calls: function_call::Calls::new(),
             completed: None,
             is_skipping: false,
             is_ready: false,
@@ -207,10 +210,9 @@ impl Connection {
                 let outcome = self.query(&text).await;
                 self.end_query(outcome).await?;
             }
-            Request::FunctionCall => {
+            Request::FunctionCall(function, arguments) => {
                 self.release();
-                let error = SqlError::unsupported("the function call protocol");
-                self.end_query(Err(Stop::Refused(error))).await?;
+                Box::pin(self.call_function(function, &arguments)).await?;
             }
             Request::Malformed {
                 error,

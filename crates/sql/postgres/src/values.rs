@@ -153,7 +153,7 @@ impl RowWriter {
             ));
         }
         let start = responses.bytes.len();
-        let mut written = responses.row(columns.len(), |out| {
+        let written = responses.row(columns.len(), |out| {
             interrupt::catch(|| {
                 for (index, (value, column)) in row.iter().zip(columns).enumerate() {
                     let format = formats.get(index).copied().unwrap_or_default();
@@ -162,6 +162,32 @@ impl RowWriter {
                 Ok(())
             })
         });
+        self.finish(start, written, responses)
+    }
+
+    /// Appends the result of a FunctionCall to the responses.
+    pub(crate) fn write_result(
+        &mut self,
+        value: &Datum,
+        ty: Type,
+        format: Format,
+        context: &Context,
+        responses: &mut Responses,
+    ) -> SqlResult<()> {
+        let start = responses.bytes.len();
+        let written =
+            responses.function_result(|out| interrupt::catch(|| self.value(value, ty, format, context, out)));
+        self.finish(start, written, responses)
+    }
+
+    /// Adds the long values to the message that was `written` at `start`.
+    #[inline]
+    fn finish(
+        &mut self,
+        start: usize,
+        mut written: SqlResult<()>,
+        responses: &mut Responses,
+    ) -> SqlResult<()> {
         if !self.long.is_empty() {
             let long = take(&mut self.long);
             written = written.and_then(|()| responses.insert(start, long));

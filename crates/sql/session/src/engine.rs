@@ -303,6 +303,7 @@ impl Engine {
             store: store.clone(),
             sequences: Arc::default(),
             index_gaps: Default::default(),
+            stamps: Default::default(),
             clock: clock.clone(),
             temp_space: options.temp_space.clone(),
             functions: meridian_sql_monitor::WAITING_FUNCTIONS,

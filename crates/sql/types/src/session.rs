@@ -324,6 +324,11 @@ pub trait Session: Send {
         None
     }
 
+    /// The query that calls the function with this OID, and the types of its parameters.
+    fn function_query(&self, _function: Oid) -> SqlResult<(String, Vec<Oid>)> {
+        Err(SqlError::unsupported("the function call protocol"))
+    }
+
     /// Closes such a cursor, if there is one with this name.
     fn discard_cursor(&mut self, _name: &str) {}
 

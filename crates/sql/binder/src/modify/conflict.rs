@@ -111,10 +111,12 @@ impl Binder<'_> {
         target: &Target,
     ) -> SqlResult<ConflictUpdate> {
         self.require_all(&target.accesses, Privilege::Update)?;
-        let (existing, stored) = self.table_row(&target.table);
+        let (existing, stored) = self.stored_row(&target.table);
         let (row, _) = self.target_row(target, stored)?;
         self.level.scope = self.introduce(row);
-        let (excluded, stored) = self.table_row(&target.table);
+        let (mut excluded, mut stored) = self.table_row(&target.table);
+        // A view may have `xmin` among its columns.
+        stored.xmin = crate::xmin::Xmin::Written;
         let (row, _) = self.target_row(target, stored)?;
         let proposed = self.introduce(Range::new("excluded", row.columns));
         // A table may have the same name, which is an error only where the name is used.
@@ -122,6 +124,7 @@ impl Binder<'_> {
         let values = self.assignments(assignments, target, &existing)?;
         let filter = self.where_clause(filter)?;
         self.level.scope = Scope::default();
+        excluded.extend(self.exprs.xmins.take(&existing));
         Ok(ConflictUpdate {
             existing,
             excluded,

@@ -282,7 +282,7 @@ impl Binder<'_> {
         match base {
             Found::System(relation) => Some(self.system_row(relation)),
             Found::Object(object) => match &**object {
-                Object::Table(table) => Some(self.table_row(table)),
+                Object::Table(table) => Some(self.stored_row(table)),
                 Object::View(view) => {
                     let (ids, values) = self.stored_columns(&view.columns);
                     Some((ids, Range::of_view(view, values)))

@@ -7,6 +7,7 @@ use meridian_sql_ir::catalog::role_settings::RoleSettings;
 use meridian_sql_ir::catalog::subscriptions::Subscription;
 use meridian_sql_ir::catalog::{self, Database, Object, PG_CATALOG, Survey, keys};
 use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::large_objects::RoleNames;
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_ir::records::{encode, load_range};
 use meridian_sql_types::error::state;
@@ -36,6 +37,8 @@ impl Ddl<'_> {
             let own = subscriptions.iter().filter(|found| found.owner == *name);
             lines.extend(own.map(|found| format!("owner of subscription {}", found.name)));
             for (database, objects) in &databases {
+                let named = (database.number, database.name.as_str());
+                lines.extend(Box::pin(self.end_large_object_uses(name, named)).await?);
                 if database.names(name) {
                     let how = if database.owner == *name {
                         "owner of"
@@ -149,6 +152,8 @@ impl Ddl<'_> {
         let (run, current) = (self.run, self.catalog.database.number);
         for (mut database, objects) in self.all_databases().await? {
             let (mut has_changed, number) = (database.names(old), database.number);
+            let mut names = RoleNames::for_update(&*run.txn, current, number).await?;
+            names.rename(&*run.txn, old, new).await?;
             for mut object in objects.into_iter().filter(|object| object.names(old)) {
                 object.rename_role(old, new);
                 let key = keys::across(current, number, &keys::descriptor(object.oid()));

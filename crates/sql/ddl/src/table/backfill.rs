@@ -360,7 +360,14 @@ impl Ddl<'_> {
                     let row = &mut rows[copies.len()];
                     copier.copy(&stored, row, self.run, &env).await?;
                     generator.complete(row)?;
-                    match rewritten_row(new, row, &copier.is_carried, &stored, &mut packer)? {
+                    match rewritten_row(
+                        new,
+                        row,
+                        &copier.is_carried,
+                        &stored,
+                        values.is_empty(),
+                        &mut packer,
+                    )? {
                         Ok(copy) => {
                             bytes +=
                                 copy.len() + size::buffer(row) + row.iter().map(size::heap).sum::<usize>();

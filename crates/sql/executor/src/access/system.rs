@@ -70,7 +70,7 @@ impl ExecutionContext {
             env.catalog = of_snapshot;
         }
         match relation.needs {
-            Needs::Nothing | Needs::LastValues | Needs::Waiting => {}
+            Needs::Nothing | Needs::LastValues | Needs::LargeObjectComments | Needs::Waiting => {}
             Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,
             Needs::Slots => return self.slot_view().await,
             Needs::Progress => Arc::make_mut(&mut env.catalog).progress = self.reports(&env).await?,
@@ -93,6 +93,9 @@ impl ExecutionContext {
             }
         }
         let mut rows = (relation.rows)(&env, scope)?;
+        if relation.needs == Needs::LargeObjectComments {
+            rows.extend_from_slice(self.large_object_comments().await?);
+        }
         if relation.needs == Needs::LastValues {
             for row in &mut rows {
                 if let Some(Datum::Oid(sequence)) = row.pop() {

@@ -93,7 +93,9 @@ impl<'a> LargeReader<'a> {
                 return Err(damaged(table, &large));
             }
         }
-        Ok(row.finish().into())
+        let mut plain = row.finish();
+        meridian_sql_ir::xmin::keep(table, &stored, &mut plain)?;
+        Ok(plain.into())
     }
 
     /// Whether a value is intact, and has this content.

@@ -101,6 +101,7 @@ pub struct HeldLocks {
     expiring: futures::lock::Mutex<()>,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
+    pub(crate) stamp: crate::stamps::OwnStamp,
     /// The sequences that it has used, and that PostgreSQL would have locked.
     pub(crate) used_sequences: Mutex<BTreeSet<Oid>>,
     /// The names that the running statement has generated for indexes, each with its table.
@@ -231,6 +232,7 @@ impl HeldLocks {
             state: Mutex::default(),
             expiring: futures::lock::Mutex::new(()),
             transaction_id: OnceLock::new(),
+            stamp: crate::stamps::OwnStamp::default(),
             used_sequences: Mutex::default(),
             generated_names: Mutex::default(),
             busy_names: Mutex::default(),

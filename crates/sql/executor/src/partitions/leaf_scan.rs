@@ -99,6 +99,7 @@ fn in_order_of(root: &Table, leaf: &Table) -> SqlResult<Table> {
             Some(hidden) => hidden.clone(),
             None => Column::new(u32::MAX, String::new(), column.ty),
         }),
+        false if column.id == meridian_sql_ir::xmin::COLUMN => Some(column.clone()),
         false => leaf.columns.get(leaf.position_like(root, column.id)?).cloned(),
     };
     let columns = root.columns.iter().map(own).collect::<Option<_>>();

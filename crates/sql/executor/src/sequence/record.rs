@@ -53,6 +53,7 @@ impl Record {
         let sequence = match object.transpose()? {
             Some(Object::Sequence(sequence)) => sequence,
             None if oid == transaction_ids::COUNTER => transaction_ids::counter(),
+            None if oid == super::large_object_ids::COUNTER => super::large_object_ids::counter(),
             _ => return Ok(None),
         };
         let position = match position.as_deref() {

@@ -23,7 +23,7 @@ use meridian_types::LockMode;
 use super::Writer;
 use super::triggered::{changed_meanwhile, differs};
 use crate::claims::Claims;
-use crate::rows::{Entry, encode, entry, has_hidden_key, primary_values, rest_of_key};
+use crate::rows::{Entry, entry, has_hidden_key, primary_values, rest_of_key, stamped};
 use crate::spill::Spool;
 use crate::{Acting, check_entry, index_entries, pace, pause};
 
@@ -69,6 +69,10 @@ impl Writer<'_> {
         may_wait: bool,
     ) -> SqlResult<()> {
         let mut known = self.next_update.take();
+        let stamp = match std::mem::take(&mut self.is_adding) {
+            true => None,
+            false => self.run.stamp(),
+        };
         let widened = self
             .before_rows()
             .map(|_| self.changed_columns(changes, assigned));
@@ -106,7 +110,7 @@ impl Writer<'_> {
             let mut loses_key = moves && old_key != *new_key;
             let row = self.row_entry(
                 new_key.clone(),
-                self.stored(new, kept.next().unwrap_or_default()).await?,
+                self.stored(new, stamp, kept.next().unwrap_or_default()).await?,
             );
             if let Some((column, addition)) = known.take().and_then(|known| known.addition) {
                 self.place_addition(addition, column, &row.value);
@@ -363,16 +367,20 @@ impl Writer<'_> {
     }
 
     /// The stored form of a row that keeps these large values.
-    async fn stored(&self, row: &Row, kept: Vec<Reference>) -> SqlResult<Bytes> {
+    async fn stored(&self, row: &Row, stamp: Option<u32>, kept: Vec<Reference>) -> SqlResult<Bytes> {
         let (table, env) = (&self.table, &self.env);
         if kept.is_empty() {
-            return self.run.store_row(table, encode(table, row), env).await;
+            return self.run.store_row(table, stamped(table, row, stamp), env).await;
         }
         let mut others = row.clone();
         for position in kept.iter().filter_map(|large| table.position(large.column)) {
             others.get_mut(position).map(std::mem::take);
         }
-        boxed(|| self.run.store_large(table, encode(table, &others), kept, env)).await
+        boxed(|| {
+            self.run
+                .store_large(table, stamped(table, &others, stamp), kept, env)
+        })
+        .await
     }
 
     /// Handles the entries of a row in one index. Returns whether its unique key changes.

@@ -8,11 +8,12 @@ use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict, Plan};
+use meridian_sql_ir::xmin;
 use meridian_sql_types::encoding::key::MAX_KEY_BYTES;
 use meridian_sql_types::encoding::row::large::split;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::{Results, Writer};
 use crate::batches::Fetch;
@@ -114,6 +115,7 @@ impl Writer<'_> {
                 &self.table,
                 &self.rules,
                 row,
+                self.run.stamp(),
                 &self.env,
                 &mut packer,
                 &mut prepared,
@@ -438,7 +440,11 @@ impl Writer<'_> {
         let writes = run.snapshot.writes();
         // Before WHERE, which could show a row that the user may not see.
         results.check_policies(PolicyStage::Conflict, &old, self).await?;
-        let new = self.updated(&old, excluded, update, results).await;
+        let xmin = match update.excluded.len() > update.existing.len() {
+            true => Some(Datum::Oid(Oid(xmin::of_row(&stored, self.table.storage)?))),
+            false => None,
+        };
+        let new = self.updated(&old, excluded, xmin, update, results).await;
         let new = new.inspect_err(|_| run.refuse_row(&key))?;
         *is_stale |= run.snapshot.writes() != writes || self.is_disturbed();
         let Some(new) = new else {
@@ -477,6 +483,7 @@ impl Writer<'_> {
         &self,
         old: &Row,
         excluded: Row,
+        xmin: Option<Datum>,
         update: &ConflictUpdate,
         results: &Results<'_>,
     ) -> SqlResult<Option<Row>> {
@@ -484,6 +491,7 @@ impl Writer<'_> {
             Some(_) => [self.as_named(old), self.as_named(&excluded)].concat(),
             None => old.iter().cloned().chain(excluded).collect(),
         };
+        both.extend(xmin);
         if let Some(filter) = &update.filter
             && !self.run.holds(filter, &both, &self.env).await?
         {

@@ -204,6 +204,7 @@ impl Writer<'_> {
                 &self.table,
                 &self.rules,
                 row,
+                None,
                 &self.env,
                 &mut packer,
                 &mut entries,

@@ -20,6 +20,8 @@ pub enum Class {
     Type,
     /// Functions and procedures.
     Function,
+    /// Large objects.
+    LargeObject,
     /// Schemas.
     Schema,
     /// Databases.
@@ -34,6 +36,7 @@ impl Class {
             Self::Sequence => "sequence",
             Self::Type => "type",
             Self::Function => "function",
+            Self::LargeObject => "large object",
             Self::Schema => "schema",
             Self::Database => "database",
         }
@@ -55,6 +58,7 @@ impl Class {
             Self::Sequence => &[P::Select, P::Update, P::Usage],
             Self::Type => &[P::Usage],
             Self::Function => &[P::Execute],
+            Self::LargeObject => &[P::Select, P::Update],
             Self::Schema => &[P::Usage, P::Create],
             Self::Database => &[P::Create, P::Temporary, P::Connect],
         };
@@ -67,7 +71,7 @@ impl Class {
         let (read, written): (&[Privilege], &[Privilege]) = match self {
             Self::Table | Self::Sequence => (&[P::Select], &[P::Insert, P::Update, P::Delete]),
             Self::Schema => (&[P::Usage], &[P::Usage]),
-            Self::Type | Self::Function | Self::Database => return Privileges::default(),
+            Self::Type | Self::Function | Self::LargeObject | Self::Database => return Privileges::default(),
         };
         let given = [(READ_ALL_DATA, read), (WRITE_ALL_DATA, written)].into_iter();
         let held = given.filter(|(role, _)| roles.has(user, role));
@@ -80,7 +84,7 @@ impl Class {
         let of_everyone = match self {
             Self::Type | Self::Function => Some(self.all()),
             Self::Database => Some([Privilege::Temporary, Privilege::Connect].into_iter().collect()),
-            Self::Table | Self::Sequence | Self::Schema => None,
+            Self::Table | Self::Sequence | Self::LargeObject | Self::Schema => None,
         };
         let of_everyone = of_everyone.map(|privileges| Granted::new(PUBLIC, owner, privileges));
         let of_owner = Granted::new(owner, owner, self.all());

@@ -27,6 +27,7 @@
 //! PREFIX 'n' 2 slot                       the descriptors that a recent commit has written
 //! PREFIX 'n' 3 oid                        never written: locked to depend on an object, or to drop it
 //! PREFIX 'n' 4 kind name 0 oids           never written: locked to give an object this name
+//! PREFIX 'n' 13 number                    the name of a role that large objects know by this number
 //! PREFIX 's' oid                          the last value of a sequence
 //! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
 //! PREFIX 's' oid 'r'                      its last restart
@@ -313,6 +314,16 @@ pub fn catalog_change(slot: u32) -> Bytes {
 /// Deleted with each new version of the catalog, unless only temporary objects have changed.
 pub fn catalog_guard() -> Bytes {
     key(b'n', &[2]).into()
+}
+
+/// The name of the role that large objects know by this number.
+pub fn large_object_role(number: u32) -> Bytes {
+    key(b'n', &[13, number]).into()
+}
+
+/// The range of all those names.
+pub fn large_object_roles() -> (Bytes, Bytes) {
+    (key(b'n', &[13]).into(), key(b'n', &[14]).into())
 }
 
 /// A key that is only locked: by those who add a dependent to an object, or drop or rename it.

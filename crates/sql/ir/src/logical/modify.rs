@@ -124,7 +124,8 @@ pub struct OnConflict {
 pub struct ConflictUpdate {
     /// New ids for all columns of the existing row.
     pub existing: Vec<ColumnId>,
-    /// New ids for all columns of the row that was proposed for insertion.
+    /// New ids for all columns of the row that was proposed for insertion. A further one stands for
+    /// the `xmin` of the existing row.
     pub excluded: Vec<ColumnId>,
     /// WHERE
     pub filter: Option<Expr>,
@@ -191,6 +192,8 @@ pub struct TableRules {
     /// The positions of the columns to which the statement gives values. Errors show only these to
     /// a user who may not read the table.
     pub assigned: Vec<usize>,
+    /// Whether the statement may show the `xmin` of the rows that it writes.
+    pub returns_xmin: bool,
     /// What its writers record, if a publication includes it.
     pub published: Option<Arc<Published>>,
 }

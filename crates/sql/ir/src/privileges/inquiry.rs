@@ -33,6 +33,15 @@ pub fn bootstrap_user(context: &Context) -> &str {
         .unwrap_or("pg_bootstrap")
 }
 
+/// The role that is shown as an owner. Where nobody logs in, an owner need not be a role.
+pub fn shown_owner<'a>(context: &'a Context, owner: &'a str) -> &'a str {
+    let roles = &context.roles;
+    match roles.is_open() && owner != DATABASE_OWNER && !roles.exists(owner) {
+        true => bootstrap_user(context),
+        false => owner,
+    }
+}
+
 /// The OID of a role. The cluster knows roles by their names, so it is a hash of the name.
 pub fn role_oid(context: &Context, name: &str) -> Oid {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);

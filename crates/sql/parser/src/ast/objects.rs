@@ -226,6 +226,7 @@ pub enum CommentTarget {
     Column { relation: QualifiedName, name: Ident },
     Constraint { table: QualifiedName, name: Ident },
     Trigger(TriggerName),
+    LargeObject(Value),
     DomainConstraint { domain: QualifiedName, name: Ident },
 }
 
@@ -266,6 +267,7 @@ pub enum GrantTarget {
         signatures: Vec<Signature>,
     },
     Languages(Vec<Ident>),
+    LargeObjects(Vec<Value>),
     /// `ALL {FUNCTIONS | PROCEDURES | ROUTINES} IN SCHEMA`
     AllRoutines {
         kind: RoutineKind,

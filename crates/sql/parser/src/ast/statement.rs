@@ -86,6 +86,11 @@ pub enum Ddl {
     AlterObject(AlterObject),
     AlterSequence(AlterSequence),
     AlterEnum(AlterEnum),
+    /// `ALTER LARGE OBJECT object OWNER TO owner`
+    AlterLargeObject {
+        object: Value,
+        owner: Role,
+    },
     /// `CREATE` or `ALTER` of another type than an enum.
     Type(TypeStatement),
     AlterDatabase(AlterDatabase),

@@ -203,6 +203,9 @@ impl Parser<'_> {
         if self.at_role() {
             return self.change_role();
         }
+        if self.eat_phrase("large object") {
+            return self.alter_large_object();
+        }
         if self.eat("policy") {
             return self.alter_policy();
         }
@@ -378,6 +381,9 @@ impl Parser<'_> {
         }
         if self.eat("role") {
             return self.comment_on_role();
+        }
+        if self.eat_phrase("large object") {
+            return self.comment_on_large_object();
         }
         if self.eat("policy") {
             return self.comment_on_policy();

@@ -9,7 +9,6 @@ use crate::ast::*;
 
 /// The kinds of objects for which Meridian has no privileges.
 const UNSUPPORTED: &[&str] = &[
-    "large object",
     "parameter",
     "tablespace",
     "foreign data wrapper",
@@ -49,6 +48,9 @@ impl Parser<'_> {
         use ObjectKind::*;
         if has_kind && let Some(target) = self.routines_target()? {
             return Ok(target);
+        }
+        if has_kind && self.eat_phrase("large object") {
+            return self.list(Self::signed_number).map(GrantTarget::LargeObjects);
         }
         if has_kind && self.eat("language") {
             return self.list(Self::name).map(GrantTarget::Languages);

@@ -30,7 +30,6 @@ const KINDS: &[(&str, Naming)] = &[
     ("foreign data wrapper", Naming::Plain),
     ("foreign table", Naming::Qualified),
     ("language", Naming::Plain),
-    ("large object", Naming::Unread),
     ("operator class", Naming::WithMethod),
     ("operator family", Naming::WithMethod),
     ("rule", Naming::OnTable),

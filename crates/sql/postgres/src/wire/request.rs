@@ -62,7 +62,7 @@ pub(crate) enum Request {
     /// The client cannot send the rest.
     CopyFail(String),
     /// The fast-path call of a function by its OID.
-    FunctionCall,
+    FunctionCall(Oid, Box<Bind>),
     /// The message is malformed, but the next one can be read.
     Malformed {
         /// What is wrong.
@@ -233,14 +233,23 @@ fn decode(kind: u8, frame: &Bytes, charset: Charset) -> SqlResult<Request> {
         b'H' => Request::Flush,
         b'S' => Request::Sync,
         b'X' => Request::Terminate,
-        b'F' => Request::FunctionCall,
+        b'F' => Request::FunctionCall(
+            Oid(u32::from_be_bytes(fields.array()?)),
+            Box::new(Bind {
+                portal: String::new(),
+                statement: String::new(),
+                parameter_formats: fields.formats()?,
+                parameters: fields.list(|item| item.value(frame))?,
+                result_formats: vec![i16::from_be_bytes(fields.array()?)],
+            }),
+        ),
         b'd' => Request::CopyData(frame.slice_ref(rest)),
         b'c' => Request::CopyDone,
         b'f' => Request::CopyFail(fields.lossy_text()?),
         _ => return Err(violation("unexpected message")),
     };
     // Otherwise a zero byte in a statement would cut off its rest, such as a WHERE clause.
-    if !fields.rest.is_empty() && b"QPBDCE".contains(&kind) {
+    if !fields.rest.is_empty() && b"QPBDCEF".contains(&kind) {
         return Err(violation("invalid message format"));
     }
     Ok(request)

@@ -59,6 +59,12 @@ impl Responses {
         let start = self.bytes.len();
         let [high, low] = column_count(columns)?.to_be_bytes();
         self.bytes.extend_from_slice(&[kind, 0, 0, 0, 0, high, low]);
+        self.finish(start, write)
+    }
+
+    /// Lets `write` append the rest of the message that begins at `start`, and sets its length.
+    #[inline]
+    fn finish(&mut self, start: usize, write: impl FnOnce(&mut BytesMut) -> SqlResult<()>) -> SqlResult<()> {
         let error = match write(&mut self.bytes) {
             Ok(()) => match i32::try_from(self.bytes.len() - start - 1) {
                 Ok(length) => {
@@ -225,6 +231,16 @@ impl Responses {
         write: impl FnOnce(&mut BytesMut) -> SqlResult<()>,
     ) -> SqlResult<()> {
         self.put_fields(b'D', columns, write)
+    }
+
+    /// FunctionCallResponse. `write` appends its value, after its length.
+    pub(crate) fn function_result(
+        &mut self,
+        write: impl FnOnce(&mut BytesMut) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(&[b'V', 0, 0, 0, 0]);
+        self.finish(start, write)
     }
 
     /// Completes the last message, which begins at `start`, with parts at ascending positions of

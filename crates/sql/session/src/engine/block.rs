@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 
 use meridian_sql_executor::{ChangesMark, ConstraintModes, HeldLocks, TransactionScope};
 use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::large_objects::Descriptors;
 use meridian_sql_ir::store;
 use meridian_sql_parser::ast::{Transaction, TransactionMode};
 use meridian_sql_types::error::state;
@@ -151,6 +152,8 @@ pub(super) struct Mark {
     written: [u64; 2],
     pub(super) rows: ChangesMark,
     signals: usize,
+    /// `None`: the transaction has opened no large object.
+    descriptors: Option<Descriptors>,
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
     samples: super::statistics::OwnSamples,
@@ -175,10 +178,21 @@ impl Mark {
             written: scope.written.mark(),
             rows: scope.changes.mark(),
             signals: scope.signals.lock().mark(),
+            descriptors: scope.descriptors.read(Clone::clone),
             dropped_on_commit: 0,
             samples: host.statistics.own_samples(),
             cursors: host.cursors.mark(),
         })
+    }
+
+    /// Lets [`Self::undo`] close only the large objects that were opened since. The others keep
+    /// their positions, unless the statement is to run again.
+    pub(super) fn keep_descriptors(&mut self, scope: &TransactionScope) {
+        let earlier = self.descriptors.take().unwrap_or_default();
+        self.descriptors = scope.descriptors.read(Clone::clone);
+        if let Some(descriptors) = &mut self.descriptors {
+            descriptors.close_since(&earlier);
+        }
     }
 
     /// Undoes that.
@@ -202,6 +216,10 @@ impl Mark {
         scope.written.return_to(self.written);
         scope.changes.roll_back_to(&self.rows);
         scope.signals.lock().truncate(self.signals);
+        match &self.descriptors {
+            Some(descriptors) => scope.descriptors.lock().clone_from(descriptors),
+            None => drop(scope.descriptors.take()),
+        }
         scope.additions.lock().clear();
         Ok(())
     }
@@ -359,6 +377,7 @@ impl EngineSession {
         if has_older {
             savepoint.mark.locks = open.scope.locks.mark();
         }
+        savepoint.mark.keep_descriptors(&open.scope);
         open.roll_back_to(&savepoint.mark, savepoint.catalog).await?;
         if !has_older {
             open.scope.held.release_since(savepoint.next_lock).await;

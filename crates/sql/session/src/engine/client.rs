@@ -5,10 +5,12 @@
 //! | `calls` | the calls of the protocol server |
 //! | `beginning` | begins statements and transactions |
 //! | `ending` | commits, rolls back, and fails a transaction after an error |
+//! | `function_call` | the query for the message FunctionCall |
 
 mod beginning;
 mod calls;
 mod ending;
+mod function_call;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

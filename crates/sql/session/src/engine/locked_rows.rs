@@ -409,11 +409,12 @@ impl Recheck {
             // Others may have rebuilt an index, and a portal stops no change of its transaction.
             let now = frame.env.catalog.table(table.oid);
             let cause = "The table of the query has been altered since its first row.";
+            let now = now.map(|now| match table.xmin_position() {
+                Some(_) => now.with_xmin(),
+                None => now.clone(),
+            });
             let now = now.filter(|now| is_stored_alike(table, now));
-            *table = Arc::new(
-                now.ok_or_else(|| Refusal::Outdated.error().detail(cause))?
-                    .clone(),
-            );
+            *table = Arc::new(now.ok_or_else(|| Refusal::Outdated.error().detail(cause))?);
             let mut binder = frame.binder("");
             let columns = locks.into_iter().flat_map(|lock| lock.key);
             let conditions = columns.zip(key).map(|(column, value)| {

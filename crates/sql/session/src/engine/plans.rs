@@ -284,6 +284,8 @@ impl Bound {
             )?);
         } else {
             query.plan.visit_exprs(&mut |node| {
+                properties.writes |= matches!(&node.kind, Kind::Call { function, .. }
+                    if meridian_sql_executor::writes_large_objects(function));
                 properties.writes |= matches!(&node.kind, Kind::Routine { callee, .. }
                     if callee.routine.volatility == Volatility::Volatile);
             });

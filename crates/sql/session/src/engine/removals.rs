@@ -22,6 +22,7 @@ use meridian_sql_ddl::applied_removals;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
+use meridian_sql_ir::large_objects::RoleNames;
 use meridian_sql_ir::store::{Attempts, Begin, Store, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::Refusal;
@@ -230,6 +231,10 @@ async fn forget_in(
         objects,
     } = stored;
     let (number, before) = (database.number, *room);
+    let mut names = RoleNames::for_update(txn, 0, number).await?;
+    for (role, heir) in heirs {
+        names.rename(txn, role, heir).await?;
+    }
     for mut object in objects {
         if *room > 0 && object.forget(heirs) {
             *room -= 1;

@@ -410,6 +410,7 @@ pub(super) fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::CreateExtension(_) => "CREATE EXTENSION",
         ast::Ddl::AlterSequence(_) => "ALTER SEQUENCE",
         ast::Ddl::AlterEnum(_) => "ALTER TYPE",
+        ast::Ddl::AlterLargeObject { .. } => "ALTER LARGE OBJECT",
         ast::Ddl::Type(statement) => statement.command(),
         ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
         ast::Ddl::AlterRole(_) => "ALTER ROLE",

@@ -40,7 +40,7 @@ impl Engine {
             let txn = self.transactions.begin(Begin::only_reading(), Vec::new()).await?;
             let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
             let mut wrong = Vec::new();
-            for table in catalog.tables() {
+            for table in meridian_sql_ir::large_objects::tables().chain(catalog.tables()) {
                 let stored = read_range(&*txn, keys::table(table.storage)).await?;
                 let mut stored = stored.into_iter().collect();
                 wrong.extend(self.load_rows(&*txn, table, &mut stored).await?);

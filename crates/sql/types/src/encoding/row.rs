@@ -33,12 +33,15 @@
 //! and a continuation bit. Signed ones are zigzag-encoded: 0, -1, 1, -2, … An element is a byte
 //! with its kind, and its value. Fixed-width values are little-endian.
 //!
+//! The column 0 is none of the table's. Among other things, it holds the row's [`stamp`].
+//!
 //! Caveat: labels of enums are not stored, because they can be renamed. [`decode`] leaves them
 //! empty; [`Datum::with_labels`] fills them in.
 
 mod integer;
 mod json;
 pub mod large;
+pub mod stamp;
 pub mod undecoded;
 
 use std::ops::Bound;
@@ -109,7 +112,8 @@ pub fn copy_columns(mut bytes: &[u8], ids: &[u32], out: &mut Vec<u8>) -> SqlResu
     let (mut reader, mut previous) = (Reader::new(bytes)?, 0u32);
     for id in ids {
         reader.skip_to(*id)?;
-        if let Some((column, kind)) = reader.next.filter(|(column, _)| column == id) {
+        let is_wanted = |next: &(u32, u8)| next.0 == *id && *next != (0, stamp::KIND);
+        if let Some((column, kind)) = reader.next.filter(is_wanted) {
             let from = reader.bytes;
             reader.bytes = after_value(kind, from).ok_or_else(damaged)?;
             append_unsigned(

@@ -100,6 +100,10 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
         (Datum::Inet(value), Oid::INET) => return Ok(Datum::Inet(*value)),
         (Datum::Array(array), Oid::HSTORE) => return hstore::from_array(array),
         (Datum::Opaque(Oid::HSTORE, bytes), Oid::JSON | Oid::JSONB) => return hstore::to_json(bytes, to.oid),
+        (Datum::Opaque(Oid::XID8, bytes), Oid::XID) => {
+            let low = bytes.last_chunk().copied().unwrap_or_default();
+            return Ok(Datum::Oid(Oid(u32::from_be_bytes(low))));
+        }
         (Datum::Opaque(..), to) if to.is_geometric() => return geometry::cast(&value, to),
         (Datum::Json(text), Oid::JSONB) => return json::parse_jsonb(text),
         (Datum::Jsonb(value), to) if !to.is_text() && to != Oid::JSON => return number::from_json(value, to),

@@ -199,6 +199,11 @@ impl Session for EngineSession {
             .map(|cursor| cursor.query.columns.clone())
     }
 
+    fn function_query(&self, function: Oid) -> SqlResult<(String, Vec<Oid>)> {
+        let own = self.open.as_ref().map(|open| open.catalog.clone());
+        super::function_call::query(&own.unwrap_or_else(|| self.engine.known_catalog()), function)
+    }
+
     fn discard_cursor(&mut self, name: &str) {
         // A replay repeats only statements, so it would leave the cursor open.
         if self.cursors.close(Some(name), Caller::Client).is_ok() {

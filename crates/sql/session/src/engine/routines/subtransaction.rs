@@ -98,6 +98,7 @@ impl Spi {
     ) -> SqlResult<()> {
         let (level, next_lock) = (self.level(), subtransaction.next_lock);
         let handling = subtransaction.handling.take();
+        subtransaction.mark.keep_descriptors(&level.run.transaction);
         self.undo(subtransaction).await?;
         let kept = handling.map(|handling| handling.undo(has_ended_wait(error)));
         let kept = kept.unwrap_or_default();

@@ -22,8 +22,12 @@ use crate::engine::plans::StoredDefinitions;
 pub(in crate::engine) fn scanned_tables(plan: &Plan) -> Vec<Arc<Table>> {
     let mut tables = BTreeMap::new();
     plan.visit(&mut |operator| {
-        if let Plan::Scan(table, _) = operator {
-            tables.insert(table.oid, table.clone());
+        // The tables of large objects have no statistics.
+        if let Plan::Scan(table, _) = operator
+            && meridian_sql_ir::large_objects::table_stored_at(table.storage).is_none()
+        {
+            let own = table.xmin_position().map(|_| Arc::new(table.without_xmin()));
+            tables.insert(table.oid, own.unwrap_or_else(|| table.clone()));
         }
     });
     tables.into_values().collect()

@@ -247,8 +247,8 @@ impl Engine {
                 && !table.is_partitioned()
                 && !env.catalog.is_temporary_schema(table.schema)
         };
-        let found =
-            (env.catalog.tables().filter(is_due)).find_map(|table| Some((table, from.within(table)?)));
+        let tables = meridian_sql_ir::large_objects::tables().chain(env.catalog.tables());
+        let found = (tables.filter(is_due)).find_map(|table| Some((table, from.within(table)?)));
         let step = match found {
             None => Ok(Step {
                 next: from.after_database(),

@@ -83,6 +83,7 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
         (from, to) if is_exact_or_float(from) && is_exact_or_float(to) => Assignment,
 
         (from, Oid::INT4 | Oid::INT8) if from.is_oid() => Assignment,
+        (Oid::XID8, Oid::XID) => Explicit,
         (Oid::OID, to) if to.is_oid() => Implicit,
         (from, Oid::OID) if is_name_of_object(from) => Implicit,
         (Oid::REGPROC, Oid::REGPROCEDURE) | (Oid::REGPROCEDURE, Oid::REGPROC) => Implicit,

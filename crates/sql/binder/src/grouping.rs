@@ -54,7 +54,7 @@ impl Binder<'_> {
         let mut groups = Groups {
             keys: Vec::new(),
             sets: group_by.sets,
-            input: plan.columns(),
+            input: self.exprs.xmins.columns_of(&plan),
             used: ColumnSet::new(),
         };
         for position in group_by.keys {

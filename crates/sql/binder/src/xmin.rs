@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::logical::Plan;
+use meridian_sql_ir::logical::{ColumnSet, Plan};
 use meridian_sql_ir::xmin;
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -56,6 +56,17 @@ pub(crate) struct References {
 }
 
 impl References {
+    /// The columns of a plan, with those that its scans have yet to get.
+    pub(crate) fn columns_of(&self, plan: &Plan) -> ColumnSet {
+        let mut columns = plan.columns();
+        for (first, id) in &self.pending {
+            if columns.contains(first) {
+                columns.insert(*id);
+            }
+        }
+        columns
+    }
+
     /// The column that stands for the `xmin` of a range, if it was named.
     pub(crate) fn column(&self, range: &Range) -> Option<ColumnId> {
         match range.xmin {

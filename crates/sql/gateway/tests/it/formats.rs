@@ -369,6 +369,46 @@ async fn large_values_are_read_from_their_chunks() {
     assert_eq!(rows(&cluster, &text).await, ["1|t|8", "2|f|9"]);
 }
 
+/// Rows with and without a stamp, and a large object with a hole, a privilege and a comment.
+const STAMPS_AND_LARGE_OBJECTS: &str = "
+    CREATE TABLE t AS SELECT 1 AS id;
+    INSERT INTO t VALUES (2);
+    SELECT lo_from_bytea(7, 'first'), lo_put(7, 5000, 'last');
+    GRANT SELECT ON LARGE OBJECT 7 TO ann;
+    COMMENT ON LARGE OBJECT 7 IS 'seven';
+";
+
+#[tokio::test]
+async fn stamps_and_large_objects_are_read() {
+    let read = "SELECT id, xmin FROM t ORDER BY id;
+        SELECT oid, lomacl, obj_description(oid, 'pg_largeobject'), md5(lo_get(oid)) FROM pg_largeobject_metadata";
+    if is_to_be_written("large_objects") {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        rows(&cluster, STAMPS_AND_LARGE_OBJECTS).await;
+        write_fixture("large_objects", &cluster, rows(&cluster, read).await).await;
+    }
+    let (cluster, expected) = load("large_objects").await;
+    assert_eq!(expected.len(), 3);
+    assert_eq!(rows(&cluster, read).await, expected);
+}
+
+#[tokio::test]
+async fn stamps_and_large_objects_need_their_cluster_version() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    cluster.relay.set_version(ClusterVersion::PINNED_REGIONS.0);
+    assert_eq!(error_code(&cluster, "SELECT lo_creat(-1)").await, "0A000");
+    let create = "CREATE TABLE t (n int); INSERT INTO t VALUES (1); SELECT xmin FROM t";
+    let (first, read) = (rows(&cluster, create).await, "SELECT xmin FROM t");
+    let update = "UPDATE t SET n = 3 RETURNING xmin";
+    assert_eq!(error_code(&cluster, update).await, "0A000");
+    rows(&cluster, "UPDATE t SET n = 2").await;
+    let second = rows(&cluster, read).await;
+    assert_ne!(first, second);
+    cluster.relay.set_version(ClusterVersion::FURTHER_OBJECTS.0);
+    assert_eq!(rows(&cluster, read).await, second);
+    assert_eq!(rows(&cluster, update).await, rows(&cluster, read).await);
+}
+
 /// These keys are never stored with a value, so no file can hold them.
 #[test]
 fn the_keys_beside_a_long_row_are_those_of_release_0_1_35() {

@@ -25,6 +25,7 @@ mod entries_read;
 mod explain;
 mod exported_snapshots;
 mod formats;
+mod function_calls;
 mod implied_bounds;
 mod incremental_catalog;
 mod index_scans;

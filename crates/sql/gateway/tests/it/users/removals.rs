@@ -27,6 +27,28 @@ async fn until_closed(client: &Client) {
 }
 
 #[tokio::test]
+async fn a_new_user_has_no_large_object_of_a_removed_one() {
+    let cluster = Secured::open(&["dan"]).await;
+    let (admin, dan) = (cluster.connect(0, "admin").await, cluster.connect(1, "dan").await);
+    let shared = "SELECT lo_create(7); GRANT SELECT ON LARGE OBJECT 7 TO dan";
+    expect(&[
+        (&admin, shared, "7"),
+        (&dan, "SELECT lo_create(8), length(lo_get(7))", "8|0"),
+    ])
+    .await;
+    replace_user(&cluster, "dan");
+    let (admin, dan) = (cluster.connect(1, "admin").await, cluster.connect(0, "dan").await);
+    expect(&[
+        (&dan, "SELECT lo_get(7)", "42501"),
+        (&dan, "SELECT lo_get(8)", "42501"),
+        (&dan, "SELECT lo_create(9)", "9"),
+        (&admin, "REASSIGN OWNED BY \"dan (removed)\" TO dan", ""),
+        (&dan, "SELECT lo_unlink(8)", "1"),
+    ])
+    .await;
+}
+
+#[tokio::test]
 async fn a_new_user_has_nothing_of_a_removed_one_in_any_database() {
     let cluster = Secured::open(&["dan", "bob"]).await;
     expect(&[(&cluster.connect(0, "admin").await, "CREATE DATABASE other", "")]).await;

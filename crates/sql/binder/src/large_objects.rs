@@ -25,7 +25,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Lets `obj_description(…, 'pg_largeobject')` read the store. Other comments are in the catalog.
+    /// Lets `obj_description(…, 'pg_largeobject')` read the store. The catalog has all others.
     pub(crate) fn with_large_object_comment(&self, call: Expr) -> SqlResult<Expr> {
         if let Kind::Call { function, args } = &call.kind
             && function.name == "obj_description"

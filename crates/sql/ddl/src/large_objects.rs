@@ -125,7 +125,11 @@ impl Ddl<'_> {
         {
             for (_, row) in stored {
                 let object = LargeObject::decode(&row)?;
-                let rights = names.rights(&object)?;
+                let rights = match names.rights(&object) {
+                    // Another database is read without its layers, which hide uncommitted rows.
+                    Err(_) if number != current => continue,
+                    rights => rights?,
+                };
                 if !rights.names(role) {
                     continue;
                 }

@@ -45,7 +45,11 @@ impl ExecutionContext {
     pub(crate) async fn system_rows(&self, scan: &SystemScan, env: &Arc<Env>) -> SqlResult<Vec<Row>> {
         let relation = scan.relation;
         let Some(lookup) = &scan.lookup else {
-            return self.rows_within(relation, &Scope::ALL, env).await;
+            let mut rows = self.rows_within(relation, &Scope::ALL, env).await?;
+            if relation.needs == Needs::LargeObjectComments {
+                rows.extend_from_slice(self.large_object_comments().await?);
+            }
+            return Ok(rows);
         };
         let key = relation.keys.get(lookup.key);
         let key = key.and_then(|key| Some((key, relation.position(key)?)));
@@ -54,6 +58,13 @@ impl ExecutionContext {
         let wanted = wanted(lookup.test, &self.eval(&lookup.value, &[], env).await?);
         let scope = (key.scope)(&env.catalog, &wanted);
         let mut rows = self.rows_within(relation, &scope, env).await?;
+        if relation.needs == Needs::LargeObjectComments {
+            let all = self.large_object_comments().await?;
+            for oid in wanted.oids() {
+                let found = all.binary_search_by_key(&Some(oid.0.into()), |row| row.first()?.as_int());
+                rows.extend(found.ok().and_then(|at| all.get(at)).cloned());
+            }
+        }
         rows.retain(|row| row.get(position).is_some_and(|value| wanted.has(value)));
         Ok(rows)
     }
@@ -93,9 +104,6 @@ impl ExecutionContext {
             }
         }
         let mut rows = (relation.rows)(&env, scope)?;
-        if relation.needs == Needs::LargeObjectComments {
-            rows.extend_from_slice(self.large_object_comments().await?);
-        }
         if relation.needs == Needs::LastValues {
             for row in &mut rows {
                 if let Some(Datum::Oid(sequence)) = row.pop() {

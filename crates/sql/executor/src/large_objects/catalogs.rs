@@ -55,7 +55,7 @@ impl ExecutionContext {
         Ok(known.get_or_init(|| names))
     }
 
-    /// The comments on all large objects, as rows of `pg_description`.
+    /// The comments on all large objects, as rows of `pg_description` in the order of their OIDs.
     pub(crate) async fn large_object_comments(&self) -> SqlResult<&[Row]> {
         let known = &self.large_objects.get_or_init(Box::default).comments;
         if let Some((rows, _)) = known.get() {

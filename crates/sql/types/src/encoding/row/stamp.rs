@@ -1,7 +1,7 @@
 //! The stamp of a row: the number of the transaction that has written it.
 //!
-//! It is a value of four bytes in the column 0, before all columns of the table. If that column also
-//! says which columns the row knows, the stamp comes second. Readers of columns pass over both.
+//! It is a value of four bytes in the column 0, before all columns of the table. If that column
+//! also says which columns the row knows, the stamp comes second. Readers of columns skip both.
 
 use super::{Reader, large, take_fixed};
 use crate::{Datum, SqlResult};

@@ -36,7 +36,11 @@ impl Binder<'_> {
                 Ok(column.value)
             }
             Ok(Resolved::Row(range)) => Ok(self.whole_row(&range, location)),
-            Ok(Resolved::System(range)) => self.system_column(&range, name),
+            Ok(Resolved::System(range)) => {
+                let value = self.system_column(&range, name)?;
+                self.note_reference(&value, location);
+                Ok(value)
+            }
             Err(error) if error.code == state::UNDEFINED_COLUMN && !table.is_empty() => {
                 let row = self.star_reference(table, location)?;
                 self.attribute_call(name, row, location)?.ok_or(error)

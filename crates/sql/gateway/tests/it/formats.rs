@@ -371,8 +371,9 @@ async fn large_values_are_read_from_their_chunks() {
 
 /// Rows with and without a stamp, and a large object with a hole, a privilege and a comment.
 const STAMPS_AND_LARGE_OBJECTS: &str = "
-    CREATE TABLE t AS SELECT 1 AS id;
-    INSERT INTO t VALUES (2);
+    CREATE TABLE t (id int PRIMARY KEY, n int);
+    INSERT INTO t VALUES (1, 0), (2, 0);
+    UPDATE t SET n = n + 1 WHERE id = 1;
     SELECT lo_from_bytea(7, 'first'), lo_put(7, 5000, 'last');
     GRANT SELECT ON LARGE OBJECT 7 TO ann;
     COMMENT ON LARGE OBJECT 7 IS 'seven';
@@ -389,6 +390,7 @@ async fn stamps_and_large_objects_are_read() {
     }
     let (cluster, expected) = load("large_objects").await;
     assert_eq!(expected.len(), 3);
+    assert_ne!(expected[0][2..], expected[1][2..]);
     assert_eq!(rows(&cluster, read).await, expected);
 }
 

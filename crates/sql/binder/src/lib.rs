@@ -45,6 +45,7 @@ mod from;
 mod grouping;
 mod inline;
 mod joins;
+mod large_objects;
 mod level;
 mod locks;
 mod mentions;
@@ -76,6 +77,7 @@ mod variables;
 mod windows;
 mod with;
 mod xml;
+mod xmin;
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -205,6 +205,7 @@ impl Writer<'_> {
                 &self.table,
                 &self.rules,
                 row,
+                None,
                 &self.env,
                 &mut packer,
                 &mut entries,

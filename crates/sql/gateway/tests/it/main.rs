@@ -26,6 +26,7 @@ mod explain;
 mod exported_snapshots;
 mod formats;
 mod further_types;
+mod function_calls;
 mod implied_bounds;
 mod incremental_catalog;
 mod index_scans;

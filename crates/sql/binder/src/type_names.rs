@@ -241,6 +241,8 @@ fn type_modifier(
         (Oid::VARCHAR, [length]) => Ok(checked_length("varchar", *length, MAX_LENGTH)? + HEADER),
         (Oid::BPCHAR, [length]) => Ok(checked_length("char", *length, MAX_LENGTH)? + HEADER),
         (Oid::BIT | Oid::VARBIT, [length]) => checked_length(&name.name, *length, bits::MAX_LENGTH),
+        (_, [dimensions]) if ty.is_vector() => meridian_sql_types::types::vector::modifier(ty, *dimensions),
+        _ if ty.is_vector() => Err(SqlError::invalid_value("invalid type modifier")),
         (Oid::NUMERIC, [precision]) => numeric_modifier(*precision, 0),
         (Oid::NUMERIC, [precision, scale]) => numeric_modifier(*precision, *scale),
         (Oid::NUMERIC, _) => Err(SqlError::invalid_value("invalid NUMERIC type modifier")),

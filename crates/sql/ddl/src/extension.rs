@@ -36,6 +36,10 @@ impl Ddl<'_> {
         };
         let schema = self.extension_schema(name, schema)?;
         self.require_on_database(Privilege::Create)?;
+        if name == "vector" {
+            let feature = meridian_sql_ir::features::Feature::Vectors;
+            self.run.require_feature(feature, "the extension vector")?;
+        }
         if !available.is_implemented {
             let warning = SqlError::new(state::WARNING, format!("the extension {name} is not supported"));
             self.warn(warning.detail("Its types, functions and operators do not exist."));

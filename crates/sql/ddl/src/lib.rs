@@ -64,6 +64,7 @@ pub use self::numbers::Numbers;
 pub use self::region::pinned_region;
 pub use self::role::{applied_removals, is_use};
 pub use self::setting_values::{setting_text, zone_of_interval};
+pub use self::table::announced_replacement;
 
 /// Runs one statement that changes the catalog.
 pub struct Ddl<'a> {

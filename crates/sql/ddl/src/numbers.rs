@@ -35,7 +35,7 @@ struct Block {
 
 impl Numbers {
     /// One or more numbers for a statement, none of them below `least`.
-    async fn take(&self, store: &dyn Store, least: u32) -> SqlResult<Range<u32>> {
+    pub(crate) async fn take(&self, store: &dyn Store, least: u32) -> SqlResult<Range<u32>> {
         let mut block = self.0.lock().await;
         block.left.start = block.left.start.max(least);
         if block.left.is_empty() {

@@ -32,6 +32,7 @@ mod triggers;
 mod typed;
 mod typed_values;
 mod validate;
+mod vectors;
 
 use meridian_sql_ir::catalog::{Column, Object, Table};
 use meridian_sql_parser::ast::Location;
@@ -42,6 +43,7 @@ pub(super) use self::columns::{MAX_COLUMNS, stored_collation};
 pub(super) use self::names::generate as generate_name;
 pub(super) use self::names::require_unused_constraint;
 pub(super) use self::parameters::reset as reset_parameters;
+pub use self::vectors::announced_replacement;
 use super::Ddl;
 
 /// PostgreSQL has them in every table, so a dump with such a column would not load there.

@@ -51,6 +51,15 @@ pub fn index_entries(
     let Some(values) = indexed_values(rules, position, row, env)? else {
         return Ok(Vec::new());
     };
+    if let Some((metric, value)) = index.metric().zip(values.first()) {
+        let (key, value) = crate::vectors::entry(table, (index, metric), value, rest)?;
+        return Ok(vec![Entry {
+            index: position,
+            key,
+            value,
+            is_unique: false,
+        }]);
+    }
     let mut starts = Vec::new();
     for (at, (column, value)) in index.columns.iter().zip(&values).enumerate() {
         if let Some(kind) = column.items {
@@ -130,6 +139,13 @@ impl Writer<'_> {
         let entries =
             |row: Option<Keyed<'_>>| row.map_or(Ok(Vec::new()), |row| self.item_entries(position, row));
         let (mut removed, mut added) = (entries(old)?, entries(new)?);
+        if let ([old], [new]) = (removed.as_slice(), added.as_slice())
+            && old.key == new.key
+            && old.value != new.value
+        {
+            // A vector has changed within its list.
+            removed.clear();
+        }
         if !removed.is_empty() && !added.is_empty() {
             let mut gone: HashSet<Bytes> = removed.iter().map(|entry| entry.key.clone()).collect();
             // Other values may have the same entry for an exclusion constraint, which is the last.

@@ -11,6 +11,7 @@
 //! | `operators` | starts operators; filters and projections |
 //! | `scan`, `rows` | reads tables; rows as keys and values |
 //! | `items` | the entries of inverted indexes |
+//! | [`vectors`] | the entries and codebooks of vector indexes |
 //! | `pushdown` | filters, projections and aggregates in storage nodes |
 //! | `point` | point queries, without a transaction |
 //! | `join`, `group`, `window`, `sort`, `set`, `cte`, `functions` | the other operators |
@@ -100,6 +101,7 @@ mod stream;
 mod subquery;
 mod tables;
 mod triggers;
+pub mod vectors;
 mod versions;
 mod waiting;
 mod window;

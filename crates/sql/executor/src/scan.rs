@@ -2,6 +2,7 @@
 
 mod entries;
 mod inverted;
+mod nearest;
 mod row;
 mod spans;
 
@@ -100,6 +101,14 @@ impl ExecutionContext {
         for_update: bool,
         mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
+        if scan.nearest.is_some() {
+            let rows = self.nearest_rows(scan, env.clone(), for_update);
+            return self.mapped(rows, move |mut row: Row| {
+                let made = map(&mut row, &env)?;
+                let bytes = made.retained_bytes(&mut row);
+                Ok(Some((made, bytes)))
+            });
+        }
         if reads_one_row(scan, &env) {
             return produce(move |mut out: Output<R>| async move {
                 let mut held = self.memory.hold().transient();

@@ -155,6 +155,8 @@ pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
         Some(("citext", false))
     } else if has(distances::FUNCTIONS) {
         Some(("btree_gist", false))
+    } else if has(super::vectors::FUNCTIONS) {
+        Some(("vector", false))
     } else if has(trigrams::FUNCTIONS) {
         Some(("pg_trgm", false))
     } else {
@@ -176,6 +178,11 @@ pub fn of_signature(name: &str, args: &[Oid]) -> Option<&'static str> {
 /// The extension without which an operator for built-in types does not exist, so that users can
 /// define their own.
 pub fn required_for(symbol: &str, operands: &[Oid]) -> Option<&'static str> {
+    if operands.iter().any(|ty| ty.is_vector())
+        || operands == [Oid::BIT; 2] && matches!(symbol, "<~>" | "<%>")
+    {
+        return Some("vector");
+    }
     let is_distance =
         symbol == distances::SYMBOL && distances::FUNCTIONS.iter().any(|found| found.args == operands);
     is_distance.then_some("btree_gist")

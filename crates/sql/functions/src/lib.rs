@@ -21,6 +21,7 @@
 //! | [`index_terms`] | what inverted indexes store for them |
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
 //! | `distances` | `<->` of `btree_gist` |
+//! | `vectors` | the extension `vector` |
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
@@ -80,6 +81,7 @@ pub mod text_search;
 mod trigrams;
 mod unaccent;
 mod unicode;
+mod vectors;
 
 mod conversions;
 pub mod datetime;
@@ -349,6 +351,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         citext::FUNCTIONS,
         citext::SUPPORT,
         distances::FUNCTIONS,
+        vectors::FUNCTIONS,
         datetime::FUNCTIONS,
         json::FUNCTIONS,
     ];
@@ -383,6 +386,7 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         ranges::OPERATORS,
         citext::OPERATORS,
         distances::OPERATORS,
+        vectors::OPERATORS,
         network::TESTS,
         money::OPERATORS,
         money::SCALING,
@@ -414,6 +418,7 @@ pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
         ranges::AGGREGATES,
         bits::AGGREGATES,
         money::AGGREGATES,
+        vectors::AGGREGATES,
         json::AGGREGATES,
     ]
     .into_iter()

@@ -148,6 +148,9 @@ pub struct TableScan {
     /// For one of these scans, instead of bounds: what it searches an inverted index for. The union
     /// then finds further rows, which a filter must reject.
     pub searches: Vec<ItemSearch>,
+    /// If its union is one search of a vector index: the indexed value, over the table's row. It
+    /// then returns all rows of that index, about in the order of their distances.
+    pub nearest: Option<Box<Expr>>,
     /// Whether to read backwards.
     pub is_reverse: bool,
     /// Whether the NULLs of the key after the prefix come at the other end than in the index.
@@ -189,6 +192,7 @@ impl TableScan {
             range: None,
             union: Vec::new(),
             searches: Vec::new(),
+            nearest: None,
             is_reverse: false,
             moves_nulls: false,
             filter: None,

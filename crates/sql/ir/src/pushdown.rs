@@ -8,6 +8,7 @@
 //! | `groups`, `top` | partial aggregates; top-N |
 //! | `columns` | scans some columns of rows, with their keys |
 //! | `output` | the format of what a program returns |
+//! | `scores` | a binary program for the entries of vector indexes |
 //!
 //! A program is JSON. It names functions by their signatures, and a storage node declines it if it
 //! does not know every field and name. So a release may add to the format, but must not change what
@@ -19,6 +20,7 @@ mod evaluation;
 mod groups;
 mod node;
 mod output;
+mod scores;
 #[cfg(test)]
 mod tests;
 mod top;
@@ -34,6 +36,7 @@ pub use self::groups::Groups;
 use self::node::{Node, Signature, Writer};
 pub use self::node::{built_in, is_combinable, is_pushable};
 pub use self::output::{Entries, decode_group, found_rows};
+pub use self::scores::scores_program;
 use crate::RowDecoder;
 use crate::catalog::{Catalog, Table};
 use crate::expr::{Env, Expr};

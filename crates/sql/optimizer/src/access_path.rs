@@ -2,6 +2,7 @@
 
 mod index;
 mod inverted;
+mod nearest;
 mod union;
 
 use meridian_sql_ir::expr::{Expr, Kind};
@@ -128,7 +129,7 @@ pub(crate) fn choose(estimator: &Estimator<'_>, request: &Request<'_>) -> Path {
             best = cheaper(best, planner.ranked(path, rows));
         }
     }
-    best
+    planner.or_nearest(best, rows)
 }
 
 /// The best path for the rows that match one row of a join's other input. The conditions from

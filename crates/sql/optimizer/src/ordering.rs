@@ -17,6 +17,8 @@ pub(crate) struct Wanted {
     pub(crate) order: Vec<SortKey>,
     /// Whether the first keys of the order help too, because only the first rows are sorted.
     pub(crate) accepts_prefix: bool,
+    /// Whether an approximate order of a distance will do, because the first rows are sorted again.
+    pub(crate) accepts_nearest: bool,
     /// About how many rows they read. `None`: all.
     pub(crate) rows: Option<f64>,
     /// LIMIT and OFFSET, if no rows but that many first ones in the order are ever needed.
@@ -37,6 +39,7 @@ impl Wanted {
         Self {
             order: self.order.clone(),
             accepts_prefix: self.accepts_prefix,
+            accepts_nearest: self.accepts_nearest,
             rows: self.rows.map(|rows| rows / selectivity.max(f64::EPSILON)),
             limit: Vec::new(),
         }
@@ -55,6 +58,27 @@ pub(crate) struct Provided {
 /// Whether a sort key has one value for all rows, and so orders nothing.
 pub(crate) fn is_constant(key: &SortKey) -> bool {
     !matches!(key.expr.kind, Kind::Var(_)) && conditions::is_fixed(&key.expr)
+}
+
+/// Whether an expression is a distance that a vector index may serve. Unlike other sort keys, it
+/// may wait for a stable routine or an uncorrelated subquery.
+pub(crate) fn is_distance(expr: &Expr) -> bool {
+    let Kind::Call { function, .. } = &expr.kind else {
+        return false;
+    };
+    let mut is_correlated = |node: &Expr| matches!(&node.kind, Kind::Subquery(subquery) if !subquery.query.plan.free_columns().is_empty());
+    function.is_operator
+        && function.args.iter().all(|ty| ty.is_vector() || *ty == Oid::BIT)
+        && function.result == Oid::FLOAT8
+        && !is_volatile(expr)
+        && !expr.any(&mut is_correlated)
+}
+
+/// Whether the order of a plan may come from a vector index.
+pub(crate) fn is_approximate(plan: &Plan) -> bool {
+    let mut found = matches!(plan, Plan::Scan(scan) if scan.nearest.is_some());
+    plan.for_each_input(&mut |input| found = found || with_stack(|| is_approximate(input)));
+    found
 }
 
 /// `prefix`: how many keys of the index the scan matches with values.

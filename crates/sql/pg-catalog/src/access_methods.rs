@@ -15,8 +15,8 @@ use crate::declare::{NO_OID, relation};
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_am = 2601;
-        |_| for (oid, name, kind) in
-            [(HEAP, "heap", "t")].into_iter().chain(METHODS.map(|(oid, name)| (oid, name, "i")));
+        |env| for (oid, name, kind) in
+            [(HEAP, "heap", "t")].into_iter().chain(methods(env).map(|(oid, name)| (oid, name, "i")));
         oid: oid = oid,
         amname: name = name,
         amhandler: regproc = NO_OID,
@@ -69,8 +69,19 @@ const METHODS: [(Oid, &str); 6] = [
     (Oid(3580), "brin"),
 ];
 
+/// Those of the extension `vector`, which have no fixed OIDs in PostgreSQL.
+const VECTOR_METHODS: [(Oid, &str); 2] = [(Oid(16_286), "ivfflat"), (Oid(16_287), "hnsw")];
+
+fn methods(env: &Env) -> impl Iterator<Item = (Oid, &'static str)> {
+    let installed = env.catalog.extension("vector").map(|_| VECTOR_METHODS);
+    METHODS.into_iter().chain(installed.into_iter().flatten())
+}
+
 pub(super) fn method_oid(name: &str) -> Oid {
-    let found = METHODS.iter().find(|(_, known)| *known == name);
+    let found = METHODS
+        .iter()
+        .chain(&VECTOR_METHODS)
+        .find(|(_, known)| *known == name);
     found.map_or(NO_OID, |(oid, _)| *oid)
 }
 

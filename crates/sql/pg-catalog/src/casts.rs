@@ -34,6 +34,8 @@ fn all(catalog: &Catalog) -> impl Iterator<Item = (Oid, Conversion, Oid, &'stati
         };
         (Oid(oid), found, NO_OID, method)
     });
+    let has_vectors = catalog.extension("vector").is_some();
+    let built_in = built_in.filter(move |(_, (from, ..), ..)| has_vectors || !from.is_vector());
     built_in.chain(catalog.casts().map(|(from, found, cast)| {
         let method = if cast.function.is_some() { "f" } else { "i" };
         let function = super::procedures::implementation(found);

@@ -119,6 +119,11 @@ static AVAILABLE: &[Available] = &[
         "1.1",
         "generate universally unique identifiers (UUIDs)",
     ),
+    implemented(
+        "vector",
+        "0.8.1",
+        "vector data type and ivfflat and hnsw access methods",
+    ),
     implemented("btree_gin", "1.3", "GIN operator classes for plain values"),
     implemented("btree_gist", "1.7", "GiST operator classes for plain values"),
     implemented(

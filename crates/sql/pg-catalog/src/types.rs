@@ -276,6 +276,9 @@ pub(super) fn has_modifier(ty: Oid) -> bool {
             | Oid::VARCHAR
             | Oid::BIT
             | Oid::VARBIT
+            | Oid::VECTOR
+            | Oid::HALFVEC
+            | Oid::SPARSEVEC
             | Oid::NUMERIC
             | Oid::TIME
             | Oid::TIMETZ

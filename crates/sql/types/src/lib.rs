@@ -14,6 +14,7 @@ pub mod keywords;
 pub mod limits;
 pub mod memory;
 pub mod missing;
+pub mod nearest;
 pub mod progress;
 pub mod random;
 pub mod roles;

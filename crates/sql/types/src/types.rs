@@ -14,6 +14,7 @@
 //! | [`range`], [`record`] | ranges and multiranges; the input of composite values |
 //! | [`text_search`], [`jsonpath`], [`bits`], [`hstore`] | opaque types with a structure |
 //! | [`geometry`] | points, lines and areas |
+//! | [`vector`] | the types of the extension `vector`, and their distances |
 //! | [`opaque`] | types that need nothing but their input and output functions |
 
 pub mod array;
@@ -37,6 +38,7 @@ pub mod range;
 pub mod record;
 pub mod text;
 pub mod text_search;
+pub mod vector;
 
 pub use derived::{MAX_OBJECTS, MAX_RANGE_OBJECTS};
 pub use descriptor::{TypeDescriptor, TypeKind};
@@ -224,6 +226,9 @@ built_in! {
     INT8MULTIRANGE = 4536 "int8multirange" "int8multirange" 6157 Range false -1;
     REGCONFIG = 3734 "regconfig" "regconfig" 3735 Numeric false 4;
     REGDICTIONARY = 3769 "regdictionary" "regdictionary" 3770 Numeric false 4;
+    VECTOR = 16280 "vector" "vector" 16281 User false -1 vector::SINGLE;
+    HALFVEC = 16282 "halfvec" "halfvec" 16283 User false -1 vector::HALF;
+    SPARSEVEC = 16284 "sparsevec" "sparsevec" 16285 User false -1 vector::SPARSE;
     TSVECTOR = 3614 "tsvector" "tsvector" 3643 User false -1 text_search::vector::CODEC;
     TSQUERY = 3615 "tsquery" "tsquery" 3645 User false -1 text_search::query::CODEC;
     JSONPATH = 4072 "jsonpath" "jsonpath" 4073 User false -1 jsonpath::CODEC;
@@ -274,6 +279,7 @@ impl Oid {
     /// The extension without which a built-in type, or an array of it, has no name.
     pub fn extension(self) -> Option<&'static str> {
         match self.element().unwrap_or(self) {
+            Self::VECTOR | Self::HALFVEC | Self::SPARSEVEC => Some("vector"),
             Self::CITEXT => Some("citext"),
             Self::HSTORE => Some("hstore"),
             _ => None,

@@ -39,6 +39,9 @@ pub fn format_type(catalog: &Catalog, search_path: &[Oid], ty: Type) -> String {
     if let Some(oid) = catalog.element_type(oid) {
         return format!("{}[]", format_type(catalog, search_path, Type { oid, modifier }));
     }
+    if oid.is_vector() && modifier > 0 {
+        return format!("{}({modifier})", format_type(catalog, search_path, oid.into()));
+    }
     let Some((schema, name)) = catalog.type_name(oid) else {
         return "???".to_owned();
     };

@@ -214,6 +214,7 @@ impl Ddl<'_> {
     /// Backfills the indexes from `first` on. For a large table, a job does that later if it may.
     /// Otherwise the commit fails if others write the table meanwhile.
     pub(super) async fn backfill_indexes(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
+        self.train_indexes(table, first).await?;
         if !self.may_build && self.run.may_write_large() || !self.is_large(table, first).await? {
             self.add_entries(table, first).await
         } else if self.may_build {
@@ -227,6 +228,7 @@ impl Ddl<'_> {
 
     /// Leaves the backfill of the indexes from `first` on to jobs.
     pub(super) async fn schedule_builds(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
+        self.train_indexes(table, first).await?;
         for index in table.indexes.iter_mut().skip(first) {
             (index.is_building, index.is_announced) = (true, self.is_concurrent);
             self.building.push(index.oid);

@@ -13,6 +13,8 @@ impl Ddl<'_> {
         let txn = &*self.run.txn;
         let has_expressions = index.expressions().next().is_some();
         index.passes_collations = has_expressions && Feature::KeyForms.is_enabled(txn);
+        // Its centroids may be those of other rows, or of another type.
+        index.codebook = None;
         if index.is_inverted() {
             return Ok(());
         }

@@ -40,7 +40,11 @@ impl Ddl<'_> {
         let mut index = unattached(attributes.name);
         set_method(&mut index, access_method.as_ref(), elements.len(), include.len())?;
         let is_lossy = matches!(index.inverted, Some(InvertedMethod::Gin | InvertedMethod::Brin));
-        refuse_for_method(&index, is_lossy, "exclusion constraints")?;
+        refuse_for_method(
+            &index,
+            is_lossy || index.is_for_vectors(),
+            "exclusion constraints",
+        )?;
         check_tablespace(tablespace.as_ref())?;
         let subject = Subject::of(&index);
         parameters::set(&mut index.options, subject, parameters)?;

@@ -51,6 +51,7 @@ impl Ddl<'_> {
         let mut index = unattached(name.as_ref().map(|name| name.value.as_str()));
         (index.is_unique, index.nulls_not_distinct) = (*unique, *nulls_not_distinct);
         set_method(&mut index, access_method.as_ref(), elements.len(), include.len())?;
+        self.check_method(&index)?;
         index.predicate = predicate
             .as_ref()
             .map(|predicate| self.stored_predicate(predicate, &table))
@@ -237,6 +238,7 @@ impl Ddl<'_> {
                 SqlError::new(state::UNDEFINED_OBJECT, what)
                     .hint(match method {
     "gin" | "gist" => "Name an operator class. The extensions btree_gin and btree_gist have those for plain values.",
+    "hnsw" | "ivfflat" => "Name the operator class of a distance, such as vector_cosine_ops.",
     _ => "Index a cast of the value to a type that has an order.",
 })
             });
@@ -319,17 +321,19 @@ pub(super) fn set_method(
         "gist" | "rtree" => Some(InvertedMethod::Gist),
         "spgist" => Some(InvertedMethod::Spgist),
         "brin" => Some(InvertedMethod::Brin),
+        "hnsw" => Some(InvertedMethod::Hnsw),
+        "ivfflat" => Some(InvertedMethod::Ivfflat),
         _ => return Err(SqlError::undefined_object("access method", method)),
     };
     refuse_for_method(index, index.is_unique, "unique indexes")?;
     refuse_for_method(
         index,
-        included > 0 && matches!(method, "hash" | "gin" | "brin"),
+        included > 0 && matches!(method, "hash" | "gin" | "brin" | "hnsw" | "ivfflat"),
         "included columns",
     )?;
     refuse_for_method(
         index,
-        keys > 1 && matches!(method, "hash" | "spgist"),
+        keys > 1 && matches!(method, "hash" | "spgist" | "hnsw" | "ivfflat"),
         "multicolumn indexes",
     )
 }

@@ -104,6 +104,7 @@ impl Ddl<'_> {
             self.run
                 .require_feature(Feature::GeometryAndRanges, "an index of a geometric type")?;
         }
+        self.check_vector_index(table, &index)?;
         super::partitions::check_index(table, &index)?;
         if index.is_primary {
             prepare_primary_key(table, &index)?;

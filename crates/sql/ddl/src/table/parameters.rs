@@ -41,13 +41,16 @@ impl Subject {
     }
 
     fn domain(self, name: &str) -> Option<Domain> {
-        use InvertedMethod::{Brin, Gin, Gist, Spgist};
+        use InvertedMethod::{Brin, Gin, Gist, Hnsw, Ivfflat, Spgist};
         Some(match (self, name) {
             (Self::Inverted(Gist | Spgist), "fillfactor") => Domain::Integer(10, 100),
             (Self::Inverted(Gist), "buffering") => Domain::BooleanOrAuto,
             (Self::Inverted(Gin), "fastupdate") | (Self::Inverted(Brin), "autosummarize") => Domain::Boolean,
             (Self::Inverted(Gin), "gin_pending_list_limit") => Domain::Integer(64, i32::MAX),
             (Self::Inverted(Brin), "pages_per_range") => Domain::Integer(1, 131_072),
+            (Self::Inverted(Hnsw), "m") => Domain::Integer(2, 100),
+            (Self::Inverted(Hnsw), "ef_construction") => Domain::Integer(4, 1_000),
+            (Self::Inverted(Ivfflat), "lists") => Domain::Integer(1, 32_768),
             (Self::Signatures, "siglen") => Domain::Integer(1, 2_024),
             (Self::Table | Self::Btree | Self::Hash, "fillfactor") => Domain::Integer(10, 100),
             (Self::Btree, "deduplicate_items") | (Self::Table, "user_catalog_table") => Domain::Boolean,

@@ -205,10 +205,13 @@ impl Ddl<'_> {
                 ..(*old).clone()
             };
             self.choose_format(table, &mut new, false)?;
-            if let Some(index) = table.indexes.iter_mut().find(|index| index.oid == new.oid) {
-                index.clone_from(&new);
-            }
             loaded.indexes.push(new);
+        }
+        self.train_indexes(&mut loaded, first).await?;
+        for new in &loaded.indexes[first..] {
+            if let Some(index) = table.indexes.iter_mut().find(|index| index.oid == new.oid) {
+                index.clone_from(new);
+            }
         }
         self.add_entries(&loaded, first).await
     }

@@ -136,6 +136,7 @@ impl Ddl<'_> {
                 key.operator_class = self.operator_class(method, key.operator_class.as_deref(), ty)?;
                 key.items =
                     OperatorClass::of_key(&self.catalog, method, key, ty).and_then(|class| class.items);
+                self.check_vector_index(&table, old)?;
                 if let Some(operator) = old.exclusion.get(at) {
                     self.check_exclusion_operator(&table, old, key, operator)?;
                 }

@@ -132,6 +132,7 @@ fn retargeted(
         range: planned.range.clone(),
         union: parts.collect::<SqlResult<_>>()?,
         searches: planned.searches.clone(),
+        nearest: planned.nearest.clone(),
         filter: planned.filter.clone(),
         limit: planned.limit.clone(),
         offset: None,

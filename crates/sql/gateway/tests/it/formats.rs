@@ -246,6 +246,47 @@ async fn entries_get_included_columns_only_with_the_cluster_version_and_a_reinde
     check_including(&cluster).await;
 }
 
+/// Indexes with each kind of code. The deleted rows leave only their centroids behind.
+const VECTOR_INDEXES: &str = "
+    CREATE INDEX t_v ON t USING hnsw (v vector_cosine_ops);
+    CREATE INDEX ON t USING ivfflat ((v::halfvec(32)) halfvec_ip_ops);
+    CREATE INDEX ON t USING hnsw ((v::sparsevec(32)) sparsevec_l2_ops);
+    CREATE INDEX ON t USING hnsw ((binary_quantize(v)::bit(32)) bit_jaccard_ops);
+    DELETE FROM t WHERE id > 11;
+    CREATE TABLE other (h halfvec UNIQUE, s sparsevec(5000));
+    CREATE INDEX ON other USING hnsw (s sparsevec_cosine_ops);
+    INSERT INTO other VALUES ('[1.5,-0]', '{2:-1,4000:3}/5000'), (NULL, NULL), ('[2]', '{}/5000')";
+
+#[tokio::test]
+async fn vectors_get_the_entries_that_were_stored_for_them() {
+    use crate::vectors::{insert, vector};
+    if is_to_be_written("vectors") {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        let table = "CREATE EXTENSION vector; CREATE TABLE t (id int PRIMARY KEY, n int, v vector(32))";
+        rows(&cluster, &format!("{table}; {}", insert(0..1_000))).await;
+        rows(&cluster, VECTOR_INDEXES).await;
+        write_fixture("vectors", &cluster, Vec::new()).await;
+    }
+    let (cluster, _) = load("vectors").await;
+    let query = format!(
+        "SET enable_seqscan = off; SELECT id FROM t ORDER BY v <=> {} LIMIT 1;
+        SELECT * FROM other WHERE h = '[1.5,0]'",
+        vector(47)
+    );
+    assert_eq!(rows(&cluster, &query).await, ["7", "[1.5,-0]|{2:-1,4000:3}/5000"]);
+    let store = meridian_sql_gateway::ClientStore::new(cluster.store());
+    let clock = std::sync::Arc::new(|| 0);
+    let engine = meridian_sql::engine::Engine::new(std::sync::Arc::new(store), clock, Default::default());
+    assert_eq!(engine.verify().await.unwrap(), [""; 0]);
+}
+
+#[tokio::test]
+async fn vectors_need_their_cluster_version() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    cluster.relay.set_version(ClusterVersion::FURTHER_OBJECTS.0 - 1);
+    assert_eq!(error_code(&cluster, "CREATE EXTENSION vector").await, "0A000");
+}
+
 /// Keys that are unpadded or hashed from cluster version 9 on.
 const KEY_FORMS: &str = "
     CREATE TABLE code (c bpchar PRIMARY KEY, url text); CREATE INDEX code_url ON code USING hash (url);

@@ -1,6 +1,7 @@
 //! The descriptor of an index.
 
 use meridian_sql_types::encoding::row;
+use meridian_sql_types::nearest::Codebook;
 use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +68,9 @@ pub struct Index {
     /// The access method, if it has an entry for each [item](crate::inverted) of a row.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inverted: Option<InvertedMethod>,
+    /// For a vector index, the centroids by which its entries were made. `None`: it has one list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub codebook: Option<Codebook>,
     /// EXCLUDE: the operator of each column. No two rows satisfy all of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exclusion: Vec<String>,
@@ -96,6 +100,10 @@ pub enum InvertedMethod {
     Spgist,
     /// BRIN
     Brin,
+    /// `hnsw`: the item of a row is the list of its vector.
+    Hnsw,
+    /// `ivfflat`, which has the same entries.
+    Ivfflat,
 }
 
 /// A column of an index. Of its options, only `is_descending` and `form` change the entries:
@@ -153,6 +161,7 @@ impl Index {
             is_announced: built.is_announced,
             stores_included: built.stores_included,
             passes_collations: built.passes_collations,
+            codebook: built.codebook.clone(),
             ..self.clone()
         };
         for (column, built) in index.columns.iter_mut().zip(&built.columns) {
@@ -166,10 +175,10 @@ impl Index {
         if self.stores_included { &self.included } else { &[] }
     }
 
-    /// The parts of an entry's value: the end of the row's key, and the stored columns as a row.
-    /// Not for the index that holds the rows.
+    /// The parts of an entry's value: the end of the row's key, and the stored columns as a row or
+    /// the code of a vector. Not for the index that holds the rows.
     pub fn split_entry<'v>(&self, value: &'v [u8]) -> (&'v [u8], &'v [u8]) {
-        match self.stores_included {
+        match self.stores_included || self.is_for_vectors() {
             true => split_covering(value),
             false => (value, &[]),
         }
@@ -196,6 +205,20 @@ impl Index {
         self.inverted.is_some()
     }
 
+    /// Whether it finds the [nearest](meridian_sql_types::nearest) vectors.
+    pub fn is_for_vectors(&self) -> bool {
+        matches!(
+            self.inverted,
+            Some(InvertedMethod::Hnsw | InvertedMethod::Ivfflat)
+        )
+    }
+
+    /// The value of a numeric storage parameter, if it is set.
+    pub fn option(&self, name: &str) -> Option<f64> {
+        let (_, value) = self.options.iter().find(|(known, _)| known == name)?;
+        value.trim().parse().ok()
+    }
+
     /// Whether it enforces an exclusion constraint.
     pub fn is_exclusion(&self) -> bool {
         self.is_constraint && !self.exclusion.is_empty()
@@ -219,6 +242,8 @@ impl Index {
             Some(InvertedMethod::Gist) => "gist",
             Some(InvertedMethod::Spgist) => "spgist",
             Some(InvertedMethod::Brin) => "brin",
+            Some(InvertedMethod::Hnsw) => "hnsw",
+            Some(InvertedMethod::Ivfflat) => "ivfflat",
             None if self.is_hash => "hash",
             None => "btree",
         }

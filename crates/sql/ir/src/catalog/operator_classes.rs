@@ -1,6 +1,7 @@
 //! The operator classes of the built-in types, with PostgreSQL's OIDs.
 
 mod inverted;
+mod vectors;
 
 use meridian_sql_types::Oid;
 use meridian_sql_types::types::TypeKind;
@@ -142,7 +143,7 @@ pub static ALL: &[OperatorClass] = &[
 
 /// Those of all access methods, also if their extension is not installed.
 pub fn all() -> impl Iterator<Item = &'static OperatorClass> {
-    ALL.iter().chain(inverted::ALL)
+    ALL.iter().chain(inverted::ALL).chain(vectors::ALL)
 }
 
 impl OperatorClass {

@@ -157,6 +157,10 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
     for text in object.definitions() {
         terms.extend(words(text).map(word));
         needed.extend(words(text).filter_map(extension_of));
+        // These take bit strings, so nothing else need name the extension.
+        if text.contains("<~>") || text.contains("<%>") {
+            needed.insert("vector");
+        }
         if HSTORE_OPERATORS.into_iter().any(|symbol| text.contains(symbol)) {
             needed.insert("hstore");
         }
@@ -175,6 +179,9 @@ fn extension_of(word: &str) -> Option<&'static str> {
     let name = word.trim_start_matches('_').to_ascii_lowercase();
     if let Ok(number) = name.parse() {
         return Oid(number).extension();
+    }
+    if matches!(name.as_str(), "vector" | "halfvec" | "sparsevec") {
+        return Some("vector");
     }
     let of_type = ["citext", "hstore"].into_iter().find(|ty| *ty == name);
     of_type.or_else(|| Some(extensions::of_function(&name)?.0))

@@ -42,6 +42,9 @@ static ENV: LazyLock<Env> = LazyLock::new(|| {
 
 /// Begins a page. It is the [`meridian_types::StartProgram`] of a storage node.
 pub fn start(program: &[u8]) -> Option<Box<dyn meridian_types::Program>> {
+    if let Some(scores) = super::scores::start(program) {
+        return Some(scores);
+    }
     let Program {
         decoder,
         filter,

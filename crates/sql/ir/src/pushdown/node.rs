@@ -87,7 +87,8 @@ pub fn is_pushable<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> bool {
 /// Whether storage nodes can compute a partial aggregate. Not a sum of
 /// floating-point numbers, whose rounding would depend on the pages.
 pub fn is_combinable(function: &Descriptor) -> bool {
-    let is_inexact = function.name == "sum" && matches!(function.result, Oid::FLOAT4 | Oid::FLOAT8);
+    let is_inexact = function.name == "sum"
+        && (matches!(function.result, Oid::FLOAT4 | Oid::FLOAT8) || function.result.is_vector());
     let is_aggregate = matches!(function.implementation, Implementation::Aggregate(_));
     is_aggregate && COMBINABLE.contains(&function.name) && !is_inexact && is_built_in(function)
 }

@@ -152,6 +152,7 @@ impl<'a> Search<'a> {
         let first = Wanted {
             order: own.cloned().collect(),
             accepts_prefix: wanted.accepts_prefix,
+            accepts_nearest: wanted.accepts_nearest,
             rows: Some((input.estimate.rows * fraction).max(1.0)),
             limit: Vec::new(),
         };

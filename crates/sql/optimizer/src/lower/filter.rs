@@ -121,6 +121,13 @@ impl Lowering<'_> {
             offer.is_served = path.served.contains(&position);
         }
         self.plan_partitions(&mut path, table, &Vec::from_iter(&conditions))?;
+        if let Some(indexed) = &mut path.scan.nearest {
+            self.expr(indexed, &columns)?;
+            if let Some(planned) = &mut path.scan.partitions {
+                planned.order = wanted.order.iter().take(1).cloned().collect();
+                self.exprs(planned.order.iter_mut().map(|key| &mut key.expr), &columns)?;
+            }
+        }
         let ordered = path.ordered;
         let (scan, conditions) = self.path(path, &columns, conditions, &needed)?;
         let plan = match ordered {

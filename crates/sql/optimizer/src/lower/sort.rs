@@ -7,7 +7,9 @@ use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{Lowered, Lowering};
-use crate::ordering::{Wanted, expect_early_stop, is_constant, limit_scan, skipping_scan};
+use crate::ordering::{
+    Wanted, expect_early_stop, is_approximate, is_constant, is_distance, limit_scan, skipping_scan,
+};
 use crate::prune::substitute;
 use crate::rewrite::conditions::is_repeatable;
 
@@ -37,22 +39,29 @@ impl Lowering<'_> {
         } else {
             &unlimited
         };
-        let is_plain = |key: &&SortKey| is_repeatable(&key.expr);
+        let is_limited = !wanted.limit.is_empty();
+        let is_plain = |key: &&SortKey| is_repeatable(&key.expr) || is_limited && is_distance(&key.expr);
         let below = Wanted {
             order: keys.iter().take_while(is_plain).cloned().collect(),
-            accepts_prefix: !wanted.limit.is_empty(),
+            accepts_prefix: is_limited,
+            accepts_nearest: is_limited,
             rows: wanted.rows,
             limit: wanted.limit.clone(),
         };
         let is_useful = below.order.len() == keys.len() || below.accepts_prefix && !below.order.is_empty();
         let mut input = self.wanted(input, &if is_useful { below } else { Wanted::default() })?;
         let ordered = std::mem::take(&mut input.ordered);
-        if ordered == keys.len() {
+        // The first rows of a vector index are sorted again, so the result always has its order.
+        let is_approximate = is_limited && ordered > 0 && is_approximate(&input.plan);
+        if ordered == keys.len() && !is_approximate {
             return Ok(input);
         }
         // A sort keeps its rows in memory.
         input = input.narrow(&self.live);
         self.exprs(keys.iter_mut().map(|key| &mut key.expr), &input.columns)?;
+        if is_approximate {
+            input = input.precompute(keys.iter_mut().map(|key| &mut key.expr));
+        }
         if ordered > 0 && !wanted.limit.is_empty() {
             // No row after the last one that is wanted, and its ties, can be among the first.
             let limit = self.leading(
@@ -107,6 +116,7 @@ impl Lowering<'_> {
             rows: Some(groups * rows / self.estimator.groups(order.iter().map(|key| &key.expr), rows)),
             order: order.clone(),
             accepts_prefix: true,
+            accepts_nearest: false,
             limit: Vec::new(),
         };
         let mut input = self.wanted(input, &below)?;
@@ -169,7 +179,8 @@ pub(super) fn below_projection(wanted: &Wanted, columns: &[(ColumnId, Expr)]) ->
             .find(|(known, _)| known == id)
             .map(|(_, expr)| expr)
     };
-    let is_plain = |id: &ColumnId| definition(id).is_none_or(is_repeatable);
+    let may_copy = |value: &Expr| is_repeatable(value) || wanted.accepts_nearest && is_distance(value);
+    let is_plain = |id: &ColumnId| definition(id).is_none_or(may_copy);
     let is_column = |id: &ColumnId| definition(id).is_none_or(|value| matches!(value.kind, Kind::Var(_)));
     let mut below = wanted.clone();
     let plain = below

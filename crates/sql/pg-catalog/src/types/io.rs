@@ -76,7 +76,7 @@ pub(crate) fn send_functions() -> impl Iterator<Item = Descriptor> {
     let is_told = |ty: Oid| {
         let shares_values = ty.is_text() || ty.is_oid() || ty == Oid::CIDR || ty.extension().is_some();
         let is_generic = matches!(ty.category(), Category::Pseudo | Category::Array);
-        matches!(ty, Oid::TEXT | Oid::OID) || !(shares_values || is_generic)
+        matches!(ty, Oid::TEXT | Oid::OID) || ty.is_vector() || !(shares_values || is_generic)
     };
     let all = BY_TYPE.iter().filter(move |(ty, _)| is_told(*ty));
     all.map(|(_, [.., (name, args, result)])| {

@@ -36,6 +36,7 @@
 //! | `ahead` | backfills beyond a locked row |
 //! | `locks` | what a builder locks, and whom it waits for |
 //! | `entries` | the entries for some rows |
+//! | `retraining` | starts the rebuild of a vector index that has grown |
 //! | `statement` | CREATE INDEX, and what happens if it is cancelled |
 
 mod ahead;
@@ -43,6 +44,7 @@ mod chunk;
 mod entries;
 mod locks;
 mod pass;
+mod retraining;
 mod statement;
 mod step;
 

@@ -70,7 +70,7 @@ pub fn is_indexable(ty: Oid) -> bool {
 pub fn is_exact(ty: Oid) -> bool {
     let ty = ty.element().unwrap_or(ty);
     is_readable(ty)
-        && ty != Oid::CITEXT
+        && !matches!(ty, Oid::CITEXT | Oid::VECTOR | Oid::HALFVEC)
         && !matches!(
             ty.subtype().unwrap_or(ty),
             Oid::NUMERIC | Oid::FLOAT4 | Oid::FLOAT8 | Oid::INTERVAL | Oid::JSON | Oid::JSONB | Oid::RECORD

@@ -141,6 +141,10 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
                 };
                 read_array(bytes, element, &|part| parse_nested(part, ty, depth))?
             }
+            None if oid.is_vector() => {
+                let stored = super::vector::receive(oid, std::mem::take(bytes))?;
+                super::vector::fit(Datum::Opaque(oid, stored.into()), ty)?
+            }
             None => match oid.codec() {
                 Some(codec) => match (codec.receive)(std::mem::take(bytes)) {
                     Some(stored) => super::bits::fit(Datum::Opaque(oid, stored.into()), ty, false)?,

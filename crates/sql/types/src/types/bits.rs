@@ -57,6 +57,21 @@ pub fn decode(bytes: &[u8]) -> impl Iterator<Item = bool> + '_ {
     })
 }
 
+/// The length of stored bytes in bits, and for each byte its bits, the first one as `0x40`.
+pub fn groups(bytes: &[u8]) -> (usize, Vec<u8>) {
+    static GROUPS: std::sync::LazyLock<[u8; 256]> = std::sync::LazyLock::new(|| {
+        std::array::from_fn(|byte| {
+            let stored = [byte as u8];
+            let bits = decode(&stored).zip(0..);
+            bits.fold(0, |group, (bit, at)| group | (u8::from(bit) << (6 - at)))
+        })
+    });
+    // No interrupt may unwind out of the initialization.
+    let (table, last) = (crate::interrupt::hold(|| &*GROUPS), bytes.len().saturating_sub(1));
+    let groups = bytes.iter().map(|byte| table[usize::from(*byte)]);
+    (7 * last + decode(&bytes[last..]).count(), groups.collect())
+}
+
 /// A value of either type.
 pub fn datum(ty: Oid, bits: impl IntoIterator<Item = bool>) -> SqlResult<Datum> {
     let mut bits = bits.into_iter();

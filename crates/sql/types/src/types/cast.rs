@@ -106,6 +106,9 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
         (Datum::Enum(value), to) if value.oid == to => return Ok(Datum::Enum(value.clone())),
         _ => {}
     }
+    if let Some(converted) = super::vector::cast(&value, to.oid) {
+        return converted;
+    }
     let converted = bits::cast(&value, to).or_else(|| money::cast(&value, to.oid));
     if let Some(converted) = converted.or_else(|| number::convert(&value, to.oid)) {
         return converted;
@@ -141,6 +144,7 @@ fn apply_modifier(value: Datum, ty: Type, is_explicit: bool) -> SqlResult<Datum>
             }
         }
         (Datum::Text(text), Oid::BPCHAR) => Datum::text(text::fit_char(text, ty.modifier, is_explicit)?),
+        (Datum::Opaque(..), oid) if oid.is_vector() => super::vector::fit(value, ty)?,
         (Datum::Opaque(..), _) => bits::fit(value, ty, is_explicit)?,
         (Datum::Numeric(number), _) => Datum::Numeric(numeric::apply_modifier(number.clone(), ty.modifier)?),
         (

@@ -73,6 +73,9 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
                     .into(),
                 )
             }
+            None if oid.is_vector() => {
+                super::vector::fit(opaque::parse(text, oid).ok_or_else(|| unknown_type(oid))??, ty)?
+            }
             None => bits::fit(
                 opaque::parse(text, oid).ok_or_else(|| unknown_type(oid))??,
                 ty,

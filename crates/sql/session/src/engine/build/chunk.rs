@@ -64,10 +64,7 @@ struct Recomputed {
 impl Origin {
     /// The end of the key of an entry's row.
     pub(super) fn rest_of<'e>(&self, (_, value): &'e KeyValue) -> &'e [u8] {
-        match self.index.is_inverted() {
-            true => value,
-            false => self.index.split_entry(value).0,
-        }
+        self.index.split_entry(value).0
     }
 
     /// The key of an entry's row.

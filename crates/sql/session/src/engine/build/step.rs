@@ -395,7 +395,7 @@ pub(super) fn fail_if_locked(open: &TransactionState) {
 }
 
 /// Lets the next snapshot show the winner of a conflict. Returns any other error.
-fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
+pub(super) fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
     if !error.is_refusal() {
         return Err(error);
     }
@@ -456,7 +456,7 @@ fn without(table: &Table, index: Oid) -> Table {
 }
 
 /// Stores the changed descriptor of a table.
-async fn change(txn: &dyn Transaction, table: Table) -> SqlResult<()> {
+pub(super) async fn change(txn: &dyn Transaction, table: Table) -> SqlResult<()> {
     catalog::touch_for(txn, table.oid).await?;
     catalog::store(txn, table.oid, Some(&Object::Table(table))).await
 }

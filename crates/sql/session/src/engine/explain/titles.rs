@@ -131,6 +131,7 @@ fn scan(scan: &TableScan) -> Node {
     let kind = match scan.union.is_empty() {
         true if scan.is_index_only && !has_rows => "Index Only Scan",
         true => "Index Scan",
+        false if scan.nearest.is_some() => "Index Scan",
         false if scan.union.len() == 1 && scan.is_inverted() => "Inverted Index Scan",
         false => "Index Union Scan",
     };

@@ -253,8 +253,14 @@ impl Describer<'_> {
             .union
             .iter()
             .map(|arm| self.bounds(arm, &node.output).join(" AND "));
-        let arms: Vec<_> = arms.map(|arm| format!("({arm})")).collect();
-        node.detail("Index Cond", &arms, " OR ");
+        match scan.nearest {
+            Some(_) => node.detail("Order By", &Vec::from_iter(arms), ""),
+            None => node.detail(
+                "Index Cond",
+                &Vec::from_iter(arms.map(|arm| format!("({arm})"))),
+                " OR ",
+            ),
+        }
         node.detail("Index Cond", &self.bounds(scan, &node.output), " AND ");
         node.detail("Filter", &self.texts(&scan.filter, &node.output), "");
         node.detail("Offset", &self.texts(&scan.offset, &[]), "");

@@ -45,6 +45,8 @@ pub(super) struct Entry {
     /// When `total` has reached which value since. Another process may sample between two commits.
     commits: Vec<(i64, Changes)>,
     idle_rounds: u32,
+    /// Its vector indexes are counted again when `total` has so many changed rows.
+    pub(super) recount_at: i64,
     /// Held while the table is loaded or sampled for a plan, so that concurrent sessions do it only
     /// once.
     pub(super) gate: Arc<futures::lock::Mutex<()>>,

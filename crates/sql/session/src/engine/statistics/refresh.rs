@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use futures::future::{Abortable, BoxFuture};
-use meridian_sql_ir::catalog::{self, Catalog, Table};
+use meridian_sql_ir::catalog::{self, Catalog, Index, Table};
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_jobs::Job;
 use meridian_sql_types::SqlResult;
@@ -67,6 +67,9 @@ impl Engine {
             for tables in tables.chunks(CHUNK) {
                 result = result.and(statistics.exchange(tables, &mut due, job).await);
             }
+            for table in &tables {
+                result = result.and(self.follow_vectors(table, &catalog).await);
+            }
             due.retain(|(_, table)| {
                 policy::is_automatic(table) && !catalog.is_temporary_schema(table.schema)
             });
@@ -78,6 +81,22 @@ impl Engine {
             }
             result
         })
+    }
+
+    /// Lets the vector indexes of a table, or of its partitions, follow its growth.
+    async fn follow_vectors(&self, table: &Table, catalog: &Catalog) -> SqlResult<()> {
+        if !table.indexes.iter().any(Index::is_for_vectors) || catalog.is_temporary_schema(table.schema) {
+            return Ok(());
+        }
+        for leaf in catalog.leaves(table) {
+            let changed = self.statistics.cache().changed(leaf.storage);
+            let recount_at = self.statistics.cache().entry(leaf).recount_at;
+            if changed >= recount_at {
+                let further = Box::pin(self.retrain(leaf)).await?;
+                self.statistics.cache().entry(leaf).recount_at = changed.saturating_add_unsigned(further);
+            }
+        }
+        Ok(())
     }
 
     async fn sample(&self, table: &Table, catalog: &Arc<Catalog>) -> SqlResult<()> {

@@ -89,6 +89,8 @@ impl Arguments {
                 format!("{{{}}}", commas("\"#\":\"a\"")),
             ],
             Oid::JSONPATH => vec!["$.** ? (@ == $.**)".to_owned(), list("#", "+", 50_000)],
+            Oid::VECTOR | Oid::HALFVEC => vec![format!("[{}]", list("#", ",", 16_000))],
+            Oid::SPARSEVEC => vec![format!("{{{}}}/1000000", list("1#:1", ",", 16_000))],
             Oid::TSVECTOR => vec![list("a#:1,2", " ", 50_000)],
             Oid::TSQUERY => vec![list("a#", "&", 16_000), list("a:*", "<->", 100)],
             Oid::HSTORE => vec![commas("#=>#")],

@@ -4,6 +4,9 @@ use super::CastContext::{self, Assignment, Explicit, Implicit};
 use crate::Oid;
 use crate::types::Category;
 
+/// `real[]`
+const REALS: Oid = Oid(1_021);
+
 /// The context of the cast from `from` to `to`; `None` if there is none. As pg_cast, with the I/O
 /// conversion casts from and to text that every type has.
 pub fn context(from: Oid, to: Oid) -> Option<CastContext> {
@@ -70,6 +73,7 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
     let is_number = |oid| matches!(oid, Oid::INT2 | Oid::INT4 | Oid::INT8);
     let is_exact_or_float = |oid| matches!(oid, Oid::FLOAT4 | Oid::FLOAT8 | Oid::NUMERIC);
     let is_name_of_object = |oid: Oid| oid.is_oid() && oid != Oid::OID;
+    let is_vector_element = |oid| oid == Oid::INT4 || is_exact_or_float(oid);
     Some(match (from, to) {
         (Oid::BOOL, Oid::INT4) | (Oid::INT4, Oid::BOOL) => Explicit,
         (Oid::CHAR, Oid::INT4) | (Oid::INT4, Oid::CHAR) => Explicit,
@@ -114,6 +118,10 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
         (Oid::LSEG | Oid::BOX | Oid::POLYGON | Oid::CIRCLE, Oid::POINT) => Explicit,
         (Oid::BOX, Oid::LSEG | Oid::CIRCLE) | (Oid::POLYGON, Oid::BOX | Oid::CIRCLE) => Explicit,
         (Oid::CIRCLE, Oid::BOX | Oid::POLYGON) => Explicit,
+
+        (Oid::VECTOR, Oid::HALFVEC | Oid::SPARSEVEC | REALS) | (Oid::HALFVEC, Oid::SPARSEVEC) => Implicit,
+        (Oid::HALFVEC, Oid::VECTOR | REALS) | (Oid::SPARSEVEC, Oid::VECTOR | Oid::HALFVEC) => Assignment,
+        (from, to) if to.is_vector() && from.element().is_some_and(is_vector_element) => Assignment,
 
         (Oid::CIDR, Oid::INET) => Implicit,
         (Oid::INET, Oid::CIDR) => Assignment,

@@ -25,6 +25,9 @@ pub fn as_text(value: &Datum) -> Option<Datum> {
 
 /// The bytes by which a value of an opaque type is compared, hashed and indexed.
 pub fn sort_key(ty: Oid, bytes: &[u8]) -> Cow<'_, [u8]> {
+    if matches!(ty, Oid::VECTOR | Oid::HALFVEC) {
+        return crate::types::vector::sort_key(ty, bytes);
+    }
     if ty != Oid::CITEXT
         || bytes
             .iter()

@@ -84,7 +84,9 @@ def postgres_programs() -> Path:
     prefix = Path(tempfile.gettempdir()) / "meridian-pgvector"
     if not (prefix / "bin/psql").exists():
         if not shutil.which("micromamba"):
-            sys.exit("Set PG18_BIN to the programs of a PostgreSQL with pgvector, or get micromamba.")
+            sys.exit(
+                "Set PG18_BIN to the programs of a PostgreSQL with pgvector, or get micromamba."
+            )
         install = ["micromamba", "create", "-qy", "-p", str(prefix), "-c", "conda-forge"]
         subprocess.run([*install, "postgresql=18", "pgvector"], check=True)
     return prefix / "bin"

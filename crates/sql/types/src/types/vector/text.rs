@@ -125,6 +125,7 @@ pub(super) fn read_sparse(written: &str) -> SqlResult<Vec<u8>> {
 pub(super) fn write_dense(elements: &[f32], out: &mut String) {
     out.push('[');
     for (at, element) in elements.iter().enumerate() {
+        tick(64);
         out.extend((at > 0).then_some(','));
         float::write_f32(*element, 1, out);
     }
@@ -134,6 +135,7 @@ pub(super) fn write_dense(elements: &[f32], out: &mut String) {
 pub(super) fn write_sparse(bytes: &[u8], out: &mut String) {
     out.push('{');
     for (at, (index, element)) in sparse::pairs(bytes).enumerate() {
+        tick(64);
         out.extend((at > 0).then_some(','));
         let _ = write!(out, "{}:", u64::from(index) + 1);
         float::write_f32(element, 1, out);

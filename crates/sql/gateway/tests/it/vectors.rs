@@ -139,7 +139,7 @@ async fn it_serves_the_forms_of_queries_and_indexes_that_applications_use() {
         CREATE TABLE t (id int, n int, v vector(32)) PARTITION BY HASH (id);
         CREATE TABLE t0 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 0);
         CREATE TABLE t1 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 1);
-        CREATE INDEX t_v ON t USING ivfflat (v);
+        CREATE INDEX t_v ON t USING ivfflat (v); ALTER INDEX t0_v_idx RENAME TO t_v0;
         CREATE INDEX t_v_angle ON t0 USING hnsw ((v::halfvec(32)) halfvec_cosine_ops) WHERE n > 9;
         CREATE INDEX t_v_bits ON t0 USING hnsw ((binary_quantize(v)::bit(32)) bit_hamming_ops);
         CREATE INDEX t_v_sparse ON t0 USING hnsw ((v::sparsevec(32)) sparsevec_l1_ops);

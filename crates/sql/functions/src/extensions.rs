@@ -161,6 +161,8 @@ pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
         Some(("fuzzystrmatch", false))
     } else if has(distances::FUNCTIONS) {
         Some(("btree_gist", false))
+    } else if has(super::vectors::FUNCTIONS) {
+        Some(("vector", false))
     } else if has(trigrams::FUNCTIONS) {
         Some(("pg_trgm", false))
     } else {
@@ -185,6 +187,11 @@ pub fn required_for(symbol: &str, operands: &[Oid]) -> Option<&'static str> {
     // Those of `ltree` share their symbols with many others, and must not make them ambiguous.
     if operands.iter().copied().any(ltree::is_own_type) {
         return Some("ltree");
+    }
+    if operands.iter().any(|ty| ty.is_vector())
+        || operands == [Oid::BIT; 2] && matches!(symbol, "<~>" | "<%>")
+    {
+        return Some("vector");
     }
     let is_distance =
         symbol == distances::SYMBOL && distances::FUNCTIONS.iter().any(|found| found.args == operands);

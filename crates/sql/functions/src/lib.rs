@@ -23,6 +23,7 @@
 //! | `distances` | `<->` of `btree_gist` |
 //! | [`ltree`], `fuzzystrmatch` | the extensions of these names |
 //! | [`xml`] | XML and XPath |
+//! | `vectors` | the extension `vector` |
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
@@ -85,6 +86,7 @@ mod trigrams;
 mod unaccent;
 mod unicode;
 pub mod xml;
+mod vectors;
 
 mod conversions;
 pub mod datetime;
@@ -358,6 +360,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         citext::FUNCTIONS,
         citext::SUPPORT,
         distances::FUNCTIONS,
+        vectors::FUNCTIONS,
         datetime::FUNCTIONS,
         json::FUNCTIONS,
     ];
@@ -394,6 +397,7 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         ranges::OPERATORS,
         citext::OPERATORS,
         distances::OPERATORS,
+        vectors::OPERATORS,
         network::TESTS,
         money::OPERATORS,
         money::SCALING,
@@ -426,6 +430,7 @@ pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
         bits::AGGREGATES,
         xml::AGGREGATES,
         money::AGGREGATES,
+        vectors::AGGREGATES,
         json::AGGREGATES,
     ]
     .into_iter()

@@ -16,7 +16,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{SqlError, SqlResult, Type};
 
-use crate::collation::{RECORDS, with_sort_key, without_sort_key};
+use crate::collation::{RECORDS, sort_key, with_sort_key, without_sort_key};
 use crate::{Binder, Clause};
 use lookup::Arguments;
 pub(crate) use lookup::{Resolved, is_relocatable};
@@ -350,17 +350,20 @@ impl Binder<'_> {
             && let Some(collation) = self.sort_collation(&args)?
         {
             // These functions compare whatever they get, so they can take sort keys.
-            let keyed = args
-                .into_iter()
-                .map(|arg| with_sort_key(arg, &collation))
-                .collect();
+            let keyed = if function.name.ends_with("cmp") && !self.nondeterministic(&args)?.is_empty() {
+                sort_key
+            } else {
+                with_sort_key
+            };
+            let keyed = args.into_iter().map(|arg| keyed(arg, &collation)).collect();
             return Ok(if function.name.ends_with("cmp") {
                 Expr::call(function, keyed, ty)
             } else {
                 without_sort_key(Expr::call(function, keyed, RECORDS), ty)
             });
         }
-        let function = self.collated_variant(function, &args)?;
+        self.adapt_search(function, &mut args)?;
+        let function = self.collated_variant(self.encoding_variant(function)?, &args)?;
         Ok(match is_variadic {
             true => Expr::new(Kind::VariadicCall { function, args }, ty),
             false => Expr::call(function, args, ty),

@@ -1,13 +1,15 @@
 //! Collations: their derivation, and the operations that honor them.
 //!
-//! The executor compares strings by their bytes. All collations are deterministic, so that is right
-//! for equality. Where order matters, the binder substitutes sort keys for the strings.
+//! The executor compares strings by their bytes. Where order matters, the binder substitutes sort
+//! keys for the strings. Under a nondeterministic collation, it does so for equality too.
 
+mod equality;
 mod keys;
 mod variants;
 
-use meridian_sql_functions::{collation as functions, hstore};
-use meridian_sql_ir::catalog::{Column, FieldPath, PG_CATALOG};
+use meridian_sql_functions::hstore;
+use meridian_sql_ir::catalog::{Collated, Column, FieldPath, IndexColumn, Table};
+use meridian_sql_ir::collated::SORT_KEY;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::{self, Location};
@@ -21,7 +23,6 @@ use crate::expr::Properties;
 pub(crate) use keys::RECORDS;
 use keys::SortCollation;
 
-static SORT_KEY: Descriptor = Descriptor::of_function(&functions::SORT_KEY);
 static HSTORE_KEY: Descriptor = Descriptor::of_function(&hstore::SORT_KEY);
 
 /// The collation of an expression, with its derivation. Later variants prevail.
@@ -86,18 +87,32 @@ impl Binder<'_> {
     /// The collation that a COLLATE clause names for a value or a column of this type.
     pub fn collation_for(&self, name: &ast::QualifiedName, ty: Oid) -> SqlResult<Collation> {
         self.require_collatable(ty)?;
-        let is_built_in = self
-            .qualifying_schema(name)?
-            .is_none_or(|schema| schema == PG_CATALOG);
-        Collation::named(&name.name)
-            .filter(|_| is_built_in)
-            .ok_or_else(|| {
-                let message = format!(
-                    "collation \"{}\" for encoding \"UTF8\" does not exist",
-                    name.dotted()
-                );
-                SqlError::new(state::UNDEFINED_OBJECT, message)
-            })
+        self.collation_named(name)
+    }
+
+    /// The collation that a statement means by a name.
+    pub fn collation_named(&self, name: &ast::QualifiedName) -> SqlResult<Collation> {
+        let found = match self.qualifying_schema(name)? {
+            Some(schema) => self.catalog.collation_in(schema, &name.name),
+            None => {
+                let usable = self
+                    .search_path
+                    .iter()
+                    .copied()
+                    .filter(|schema| self.is_usable(*schema));
+                self.catalog.find_collation(&Vec::from_iter(usable), &name.name)
+            }
+        };
+        let collation = found.ok_or_else(|| self.catalog.unknown_collation(&name.dotted()))?;
+        if !collation.is_built_in() {
+            self.mention_object(name.location, collation.oid());
+        }
+        Ok(collation)
+    }
+
+    /// What messages call a collation.
+    pub(crate) fn collation_label(&self, collation: Collation) -> &str {
+        self.catalog.collation_name(collation).1
     }
 
     pub(crate) fn collate(
@@ -116,7 +131,8 @@ impl Binder<'_> {
         Ok(Expr::new(Kind::Collate(Box::new(value), collation), ty))
     }
 
-    pub(crate) fn require_collatable(&self, ty: Oid) -> SqlResult<()> {
+    /// Refuses COLLATE for a type that has no collation.
+    pub fn require_collatable(&self, ty: Oid) -> SqlResult<()> {
         if !self.is_collatable(ty) {
             let message = format!("collations are not supported by type {}", self.type_name(ty));
             return Err(SqlError::type_mismatch(message));
@@ -161,7 +177,7 @@ impl Binder<'_> {
 
     pub(crate) fn explicit_mismatch(&self, a: Collation, b: Collation) -> SqlError {
         self.at(
-            mismatch("explicit", a, b),
+            self.mismatch("explicit", a, b),
             self.exprs.last_collate.unwrap_or_default(),
         )
     }
@@ -214,10 +230,26 @@ impl Binder<'_> {
         Ok(self.linguistic(key.ty.oid, own))
     }
 
+    /// The parts of a key of a table that are not ordered by their bytes.
+    pub fn key_collations(&mut self, table: &Table, key: &IndexColumn, value: &Expr) -> SqlResult<Collated> {
+        self.describe_table_row(table);
+        let mut properties = self.properties(value);
+        if let Some(own) = key.collation.as_deref().and_then(Collation::named) {
+            properties.collation = Derivation::Explicit(own);
+        }
+        self.field_collations(value.ty.oid, &properties)
+    }
+
+    /// The collation of an expression over the row of a table, unless it is the default.
+    pub fn row_collation(&mut self, table: &Table, value: &Expr) -> Option<Collation> {
+        self.describe_table_row(table);
+        self.properties(value).collation.determined()
+    }
+
     /// What to sort by, so that a value is ordered under its collation.
     pub(crate) fn collated_key(&mut self, value: Expr) -> SqlResult<Expr> {
         if let Derivation::Indeterminate(a, b) = self.properties(&value).collation {
-            return Err(implicit_mismatch(a, b));
+            return Err(self.implicit_mismatch(a, b));
         }
         Ok(match self.sort_collation(std::slice::from_ref(&value))? {
             Some(collation) => sort_key(value, &collation),
@@ -227,7 +259,7 @@ impl Binder<'_> {
     }
 
     /// The parts of a value, at any depth, that are not ordered by their bytes.
-    fn field_collations(&self, ty: Oid, properties: &Properties) -> SqlResult<Vec<(FieldPath, Collation)>> {
+    fn field_collations(&self, ty: Oid, properties: &Properties) -> SqlResult<Collated> {
         if ty.element().unwrap_or(ty).is_composite() {
             let of = |field: &Column| {
                 self.linguistic(
@@ -259,20 +291,17 @@ impl Binder<'_> {
         }
         Ok(found)
     }
-}
 
-fn mismatch(kind: &str, a: Collation, b: Collation) -> SqlError {
-    let message = format!(
-        "collation mismatch between {kind} collations \"{}\" and \"{}\"",
-        a.name(),
-        b.name()
-    );
-    SqlError::new(state::COLLATION_MISMATCH, message)
-}
+    fn mismatch(&self, kind: &str, a: Collation, b: Collation) -> SqlError {
+        let [a, b] = [a, b].map(|collation| self.collation_label(collation));
+        let message = format!("collation mismatch between {kind} collations \"{a}\" and \"{b}\"");
+        SqlError::new(state::COLLATION_MISMATCH, message)
+    }
 
-pub(crate) fn implicit_mismatch(a: Collation, b: Collation) -> SqlError {
-    mismatch("implicit", a, b)
-        .hint("You can choose the collation by applying the COLLATE clause to one or both expressions.")
+    pub(crate) fn implicit_mismatch(&self, a: Collation, b: Collation) -> SqlError {
+        self.mismatch("implicit", a, b)
+            .hint("You can choose the collation by applying the COLLATE clause to one or both expressions.")
+    }
 }
 
 /// A value that sorts by its bytes as this one does under a collation: a `bytea` for a string or an

@@ -30,7 +30,7 @@ use meridian_sql_types::Oid;
 pub use bound::bound_text;
 pub(crate) use literals::have_common_operators;
 pub(crate) use names::Names;
-pub use names::format_type;
+pub use names::{format_collation, format_type};
 
 use crate::mentions::{Mentions, RangeColumn};
 

@@ -223,7 +223,7 @@ impl Binder<'_> {
                 let what = format!("\"{}\" is a composite type", name.name);
                 Err(SqlError::wrong_object(what))
             }
-            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => {
+            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) | Object::Collation(_) => {
                 Err(SqlError::undefined_table(&name.name))
             }
         }?;

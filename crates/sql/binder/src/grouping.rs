@@ -105,9 +105,11 @@ impl Binder<'_> {
             input
         };
         let sets = groups.sets.into_iter().map(Vec::from_iter).collect();
+        let keys = groups.keys.into_iter();
+        let keys = keys.map(|(id, key)| Ok((id, self.marked_key(key)?)));
         let aggregate = Aggregate {
             input,
-            keys: groups.keys,
+            keys: keys.collect::<SqlResult<_>>()?,
             sets,
             aggregates,
             groupings,

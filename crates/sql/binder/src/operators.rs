@@ -174,10 +174,16 @@ impl Binder<'_> {
                 self.require_element_operator(operator.left, comparison)?;
             }
             // Strings need a determinate collation even for equality.
-            if (comparison.is_ordering() || operator.left.is_collatable())
-                && let Some(collation) = self.sort_collation(&operands)?
-                && comparison.is_ordering()
-            {
+            let order = match comparison.is_ordering() || operator.left.is_collatable() {
+                true => self.sort_collation(&operands)?,
+                false => None,
+            };
+            let collation = match comparison.is_ordering() {
+                true => order,
+                false if order.is_none() && operator.left.is_collatable() => None,
+                false => self.equality_collation(&operands)?,
+            };
+            if let Some(collation) = collation {
                 let keys = operands.map(|operand| sort_key(operand, &collation));
                 return Ok((self.find_operator(symbol, &[keys[0].ty.oid; 2])?, keys));
             }
@@ -187,6 +193,7 @@ impl Binder<'_> {
                 operands.map(|operand| self.coerce(operand, Oid::TEXT.into(), CastContext::Explicit));
             return Ok((self.find_operator(symbol, &[Oid::TEXT; 2])?, [left?, right?]));
         } else {
+            self.adapt_search(operator.function, &mut operands)?;
             operator.function = self.collated_variant(operator.function, &operands)?;
         }
         Ok((operator, operands))

@@ -130,8 +130,8 @@ impl Binder<'_> {
             Some(positions) => {
                 let exprs = positions
                     .iter()
-                    .map(|position| items[*position].expr.clone())
-                    .collect();
+                    .map(|position| self.equality_key(items[*position].expr.clone()))
+                    .collect::<SqlResult<_>>()?;
                 // The sort comes first only if it decides which of the duplicates stays.
                 match keys.iter().all(|(position, _)| positions.contains(position)) {
                     true => sorted(Plan::Distinct(Box::new(plan), exprs)),

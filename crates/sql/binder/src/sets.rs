@@ -1,5 +1,6 @@
 //! UNION, INTERSECT and EXCEPT.
 
+use meridian_sql_ir::catalog::Collated;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, Plan, Query, QueryColumn, Relation, Set, SetOperation};
 use meridian_sql_parser::ast::{self, Location};
@@ -8,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::collation::{Derivation, implicit_mismatch};
+use crate::collation::Derivation;
 use crate::query::{Ordered, column_location, value_of};
 use crate::scope::{Range, Scope, ScopeColumn};
 use crate::select_list::Item;
@@ -142,6 +143,7 @@ impl Binder<'_> {
         }
         let inputs = inputs.into_iter().map(Relation::from).collect();
         let set = Set {
+            collated: self.collated_columns(&columns, operator != SetOperation::Union || !all)?,
             operation: operator,
             all,
             inputs,
@@ -152,6 +154,18 @@ impl Binder<'_> {
             plan: Plan::Set(Box::new(set)),
             columns,
         })
+    }
+
+    /// The parts of each column that are under nondeterministic collations, if rows are compared.
+    pub(crate) fn collated_columns(
+        &self,
+        columns: &[QueryColumn],
+        is_compared: bool,
+    ) -> SqlResult<Vec<Collated>> {
+        let compared = columns.iter().filter(|_| is_compared);
+        compared
+            .map(|column| self.nondeterministic(&[value_of(column)]))
+            .collect()
     }
 
     /// A new column for the values of several expressions. If they are compared, their collations
@@ -168,7 +182,7 @@ impl Binder<'_> {
         }
         self.require_agreement(properties.collation)?;
         if let (Derivation::Indeterminate(one, other), true) = (properties.collation, is_compared) {
-            return Err(implicit_mismatch(one, other));
+            return Err(self.implicit_mismatch(one, other));
         }
         properties.collation = properties.collation.implicit();
         let id = self.new_column();

@@ -124,7 +124,7 @@ impl Binder<'_> {
                 binder
                     .require_equality(value.ty)
                     .map_err(|error| binder.at(error, key.start()))?;
-                partition.push(value);
+                partition.push(binder.equality_key(value)?);
             }
             let frame = binder.frame(frame.as_ref(), &order)?;
             Ok(Window {

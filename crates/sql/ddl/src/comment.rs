@@ -71,6 +71,7 @@ impl Ddl<'_> {
                 ));
             }
             ObjectKind::Type | ObjectKind::Domain => self.owned_type(name, kind)?,
+            ObjectKind::Collation => self.owned_collation(name)?,
             ObjectKind::Schema => self.owned_schema(name)?,
             ObjectKind::Index => {
                 let (table, oid) = self.owned_index(name)?;

@@ -2,6 +2,7 @@
 
 mod options;
 mod settings;
+mod template;
 
 use bytes::Bytes;
 use meridian_sql_executor::SchemaLock;
@@ -13,7 +14,8 @@ use meridian_sql_ir::privileges::{Protected, refusal, require_member};
 use meridian_sql_parser::ast::{self, DatabaseAction, Role};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
-pub use self::options::{check_template, new_database};
+pub use self::options::new_database;
+pub use self::template::Template;
 use super::Ddl;
 
 /// Refuses users without CREATEDB to do this.

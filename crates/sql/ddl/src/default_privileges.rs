@@ -85,7 +85,9 @@ impl Ddl<'_> {
         if class == Class::Schema && self.catalog.is_temporary_schema(object.oid()) {
             return;
         }
-        if object.as_routine().is_some_and(|found| found.notation.is_some()) {
+        if object.as_routine().is_some_and(|found| found.notation.is_some())
+            || object.as_collation().is_some()
+        {
             return;
         }
         let Some(mut listed) = of(PG_CATALOG) else { return };

@@ -172,7 +172,11 @@ impl Rewriter<'_> {
         let affects_all = names.iter().copied().any(|object| {
             matches!(
                 **object,
-                Object::Schema(_) | Object::Routine(_) | Object::Enum(_) | Object::Type(_)
+                Object::Schema(_)
+                    | Object::Routine(_)
+                    | Object::Enum(_)
+                    | Object::Type(_)
+                    | Object::Collation(_)
             ) || before.is_used_as_type(object.oid())
         });
         let mut views = Vec::new();
@@ -316,7 +320,11 @@ impl Rewriter<'_> {
                 }
                 &mut Vec::new()
             }
-            Object::Schema(_) | Object::Routine(_) | Object::Sequence(_) | Object::Enum(_) => return,
+            Object::Schema(_)
+            | Object::Routine(_)
+            | Object::Sequence(_)
+            | Object::Enum(_)
+            | Object::Collation(_) => return,
         };
         for column in columns {
             column

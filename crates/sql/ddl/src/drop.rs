@@ -84,6 +84,10 @@ impl Ddl<'_> {
                 PG_CATALOG | INFORMATION_SCHEMA => return built_in(name.name.clone()),
                 oid => oid,
             },
+            ObjectKind::Collation => match self.binder().collation_named(name) {
+                Ok(found) if found.is_built_in() => return built_in(format!("\"{}\"", name.name)),
+                found => found?.oid(),
+            },
             ObjectKind::Type | ObjectKind::Domain => {
                 let ty = self.type_of_kind(name, kind)?;
                 match (self.own_object(ty), self.catalog.type_holder(ty), ty.extension()) {

@@ -228,6 +228,7 @@ impl Ddl<'_> {
             | ObjectKind::View
             | ObjectKind::MaterializedView
             | ObjectKind::Database
+            | ObjectKind::Collation
             | ObjectKind::Extension => Err(SqlError::unsupported(format!("GRANT ON {}", kind.name()))),
         }
     }

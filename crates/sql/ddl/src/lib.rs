@@ -10,6 +10,7 @@
 //! This crate is an internal part of Meridian, whose interface may change in any release.
 #![forbid(unsafe_code)]
 
+mod collation;
 mod comment;
 mod composite;
 mod database;
@@ -57,7 +58,7 @@ use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
-pub use self::database::{check_template, new_database, require_createdb};
+pub use self::database::{Template, new_database, require_createdb};
 pub use self::definitions::follow_renames;
 pub use self::frame::{Frame, NestedQuery};
 pub use self::numbers::Numbers;
@@ -257,6 +258,8 @@ impl<'a> Ddl<'a> {
             } => self.drop_trigger(trigger, *if_exists, *cascade).await,
             ast::Ddl::CreateSequence(create) => self.create_sequence(create).await,
             ast::Ddl::CreateEnum(create) => self.create_enum(create).await,
+            ast::Ddl::CreateCollation(create) => self.create_collation(create).await,
+            ast::Ddl::RefreshCollationVersion(name) => self.refresh_collation(name),
             ast::Ddl::CreateSchema(create) => self.create_schema(create).await,
             ast::Ddl::CreateExtension(create) => self.create_extension(create).await,
             ast::Ddl::Routine(statement) => Box::pin(self.routine(statement)).await,

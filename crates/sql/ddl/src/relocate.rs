@@ -26,6 +26,7 @@ impl Ddl<'_> {
             (ObjectKind::Database | ObjectKind::Extension, _) => {
                 return Err(SqlError::unsupported(format!("{} … RENAME", self.tag)));
             }
+            (ObjectKind::Collation, _) => self.owned_collation(name)?,
             (ObjectKind::Schema, _) => self.owned_schema(name)?,
             (ObjectKind::Type | ObjectKind::Domain, _) => self.owned_type(name, *kind)?,
             (
@@ -96,7 +97,11 @@ impl Ddl<'_> {
             }
             Object::Enum(found) => self.check_type_name(found.schema, &new)?,
             Object::Type(found) => self.check_free(object, found.schema, &new)?,
-            Object::Table(_) | Object::View(_) | Object::Routine(_) | Object::Sequence(_) => {
+            Object::Table(_)
+            | Object::View(_)
+            | Object::Routine(_)
+            | Object::Sequence(_)
+            | Object::Collation(_) => {
                 self.require_create(object.schema())?;
                 self.check_free(object, object.schema(), &new)?;
             }
@@ -128,6 +133,9 @@ impl Ddl<'_> {
     fn check_free(&mut self, object: &Object, schema: Oid, name: &str) -> SqlResult<()> {
         if let Some(routine) = object.as_routine() {
             return self.check_routine_name(routine, schema, name);
+        }
+        if object.as_collation().is_some() {
+            return self.check_collation_name(schema, name);
         }
         if object.as_enum().is_none()
             && object

@@ -7,6 +7,7 @@ use meridian_sql_ir::catalog::{Column, FIRST_OID, Object, View, is_legacy_defini
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::ast::{self, ColumnAction, Parameter, Persistence, TableAction};
 use meridian_sql_pg_catalog::views::inspector;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -188,8 +189,12 @@ impl Ddl<'_> {
             }
             let may_be_missed = *was_uncollated && old.collation.is_none();
             if is_exact && !may_be_missed && new.collation != old.collation {
-                let [from, to] =
-                    [&old.collation, &new.collation].map(|name| name.as_deref().unwrap_or("default"));
+                let [from, to] = [&old.collation, &new.collation].map(|name| {
+                    let collation = name.as_deref().and_then(Collation::named);
+                    self.catalog
+                        .collation_name(collation.unwrap_or(Collation::DEFAULT))
+                        .1
+                });
                 return refused(format!(
                     "cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\""
                 ));

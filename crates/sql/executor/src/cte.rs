@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_ir::catalog::KeyForm;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::{CteId, Plan};
 use meridian_sql_types::memory::Held;
@@ -18,7 +19,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
 use crate::locks::Demand;
-use crate::sort::trimmed;
+use crate::sort::normalized;
 use crate::spill::{Tape, TapeWriter};
 use crate::tables::KeyTable;
 use crate::{BATCH, ExecutionContext, Rows, produce};
@@ -242,7 +243,7 @@ impl ExecutionContext {
         first: &'a Plan,
         step: &'a Plan,
         all: bool,
-        padded: &'a [usize],
+        forms: &'a [(usize, KeyForm)],
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
@@ -263,7 +264,7 @@ impl ExecutionContext {
                 while let Some(mut batch) = rows.try_next().await? {
                     match all {
                         true => held.add_rows(&batch)?,
-                        false => batch = unseen(batch, padded, &mut seen, &mut held)?,
+                        false => batch = unseen(batch, forms, &mut seen, &mut held)?,
                     }
                     new.extend_from_slice(&batch);
                     out.send(batch).await;
@@ -289,11 +290,16 @@ fn count_readers(plan: &Plan, id: CteId) -> usize {
 }
 
 /// The rows that are new to `seen`, the distinct rows so far, which stay in memory.
-fn unseen(rows: Vec<Row>, padded: &[usize], seen: &mut KeyTable, held: &mut Held) -> SqlResult<Vec<Row>> {
+fn unseen(
+    rows: Vec<Row>,
+    forms: &[(usize, KeyForm)],
+    seen: &mut KeyTable,
+    held: &mut Held,
+) -> SqlResult<Vec<Row>> {
     let mut fresh = Vec::new();
     for row in rows {
-        let without_spaces = (!padded.is_empty()).then(|| trimmed(row.clone(), padded));
-        if seen.insert(without_spaces.as_ref().unwrap_or(&row), held)? {
+        let changed = (!forms.is_empty()).then(|| normalized(row.clone(), forms));
+        if seen.insert(changed.as_ref().unwrap_or(&row), held)? {
             fresh.push(row);
         }
     }

@@ -294,14 +294,14 @@ impl ExecutionContext {
             let types = KeyTypes::new(child, parent, key);
             let search = Search::referenced(child, key, &types, &gone);
             let referenced = self.referenced_values(&search, env).await?;
-            gone.retain(|values| referenced.contains(&HashKey(values.clone())));
+            gone.retain(|values| referenced.contains(&types.key(values.clone())));
             let are_back = self.have_parents(parent, key, &gone, env).await?;
             let missing = gone.into_iter().zip(are_back).filter(|(_, is_back)| !is_back);
             let missing: HashSet<HashKey> = missing.map(|(values, _)| HashKey(values)).collect();
             checks.retain(|check| match check.kind {
                 _ if check.id != id => true,
                 CheckKind::Children => missing.contains(&HashKey(check.values.clone())),
-                CheckKind::Restrict => referenced.contains(&HashKey(check.values.clone())),
+                CheckKind::Restrict => referenced.contains(&types.key(check.values.clone())),
                 _ => true,
             });
         }

@@ -9,15 +9,17 @@ mod state;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_ir::plan::{Grouping, Plan, has_uneven_padding};
+use meridian_sql_ir::catalog::KeyForm;
+use meridian_sql_ir::collated::{KeyForms, forms_of};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::plan::{Grouping, Plan};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Datum, SqlResult};
 
 pub(crate) use self::state::accumulator;
 use self::state::{Aggregator, State};
 use crate::eval::is_plain;
-use crate::sort::trimmed;
+use crate::sort::normalized;
 use crate::spill::{Partitions, Spill, Tape};
 use crate::tables::{Flat, KeyTable, eval_into, hash_key};
 use crate::{ExecutionContext, Output, Rows, pace, produce};
@@ -39,16 +41,6 @@ impl ExecutionContext {
     }
 }
 
-/// The positions of the expressions whose trailing spaces do not count.
-fn padded(exprs: &[Expr]) -> Vec<usize> {
-    exprs
-        .iter()
-        .enumerate()
-        .filter(|(_, expr)| has_uneven_padding(expr.ty))
-        .map(|(position, _)| position)
-        .collect()
-}
-
 /// The groups in memory, in the order of their first rows.
 ///
 /// The key of a group has the values of GROUP BY. With several grouping sets, those that its set
@@ -60,8 +52,8 @@ struct Groups<'a> {
     aggregators: Vec<Aggregator<'a>>,
     table: KeyTable,
     states: Flat<State>,
-    /// The keys that the table has without trailing spaces.
-    padded: Vec<usize>,
+    /// The keys that the table has normalized.
+    forms: KeyForms,
     /// If there are such, the keys as the first rows had them.
     untrimmed: Flat<Datum>,
     /// Keys, each followed by a row.
@@ -80,7 +72,7 @@ impl<'a> Groups<'a> {
             aggregators: grouping.aggregates.iter().map(Aggregator::new).collect(),
             table: KeyTable::new(),
             states: Flat::new(grouping.aggregates.len()),
-            padded: padded(&grouping.keys),
+            forms: forms_of(&grouping.keys),
             untrimmed: Flat::new(grouping.keys.len()),
             spilled: None,
             depth,
@@ -182,17 +174,14 @@ impl<'a> Groups<'a> {
     /// The number of a row's group, which begins if it is new. `None`: the row was spilled instead.
     #[inline]
     fn group(&mut self, key: &[Datum], row: &[Datum]) -> SqlResult<Option<usize>> {
-        let has_spaces = |at: &usize| {
-            key.get(*at)
-                .and_then(Datum::as_text)
-                .is_some_and(|text| text.ends_with(' '))
-        };
-        let without_spaces = self
-            .padded
+        let may_change =
+            |(at, form): &(usize, KeyForm)| key.get(*at).is_some_and(|value| form.may_change(value));
+        let changed = self
+            .forms
             .iter()
-            .any(has_spaces)
-            .then(|| trimmed(key.to_vec(), &self.padded));
-        let hashed = without_spaces.as_deref().unwrap_or(key);
+            .any(may_change)
+            .then(|| normalized(key.to_vec(), &self.forms));
+        let hashed = changed.as_deref().unwrap_or(key);
         let hash = hash_key(hashed);
         if let Some(group) = self.table.find(hash, hashed) {
             return Ok(Some(group));
@@ -210,7 +199,7 @@ impl<'a> Groups<'a> {
     }
 
     fn begin(&mut self, key: &[Datum]) -> SqlResult<()> {
-        if !self.padded.is_empty() {
+        if !self.forms.is_empty() {
             let values = key.get(..self.grouping.keys.len()).unwrap_or_default();
             self.held.add_values(values, 0)?;
             self.untrimmed.push(values.iter().cloned());
@@ -268,7 +257,7 @@ impl<'a> Groups<'a> {
             ..
         } = self.grouping;
         let set = self.set_of(self.table.keys.get(group));
-        let values = match self.padded.is_empty() {
+        let values = match self.forms.is_empty() {
             true => self.table.keys.get_mut(group),
             false => self.untrimmed.get_mut(group),
         };

@@ -8,6 +8,7 @@ use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
 
 use super::rows::as_stored;
+use super::sort::HashKey;
 
 /// For each column of a foreign key, the referencing type, the referenced one, and the form of
 /// the referenced key.
@@ -36,6 +37,21 @@ impl KeyTypes {
         self.0
             .get(position)
             .is_some_and(|(.., form)| form.ignores_padding())
+    }
+
+    /// The form of the referenced key at this position.
+    pub(super) fn form(&self, position: usize) -> Option<&KeyForm> {
+        self.0.get(position).map(|(.., form)| form)
+    }
+
+    /// Referenced values as they are compared, which is under the collations of their columns.
+    pub(super) fn key(&self, mut values: Row) -> HashKey {
+        for (value, (.., form)) in values.iter_mut().zip(&self.0) {
+            if !form.is_deterministic() {
+                form.normalize(value);
+            }
+        }
+        HashKey(values)
     }
 
     /// The [unpadded](unpad) referenced values that equal these referencing ones. NULL where none

@@ -67,16 +67,16 @@ struct Changes {
 
 impl Changes {
     /// Leaves only those values in the chunk.
-    fn split(chunk: &mut [Row], is_update: bool, run: &ExecutionContext) -> Self {
+    fn split(chunk: &mut [Row], is_update: bool, types: &KeyTypes, run: &ExecutionContext) -> Self {
         let mut changes = Self::default();
         for values in chunk {
             let place = Place::from_datum(&values.pop().unwrap_or_default());
             if is_update {
                 let new = values.split_off(values.len() / 2);
-                changes.replacements.insert(HashKey(values.clone()), new);
+                changes.replacements.insert(types.key(values.clone()), new);
             }
             if run.locking.locks_writes {
-                changes.places.insert(HashKey(values.clone()), place);
+                changes.places.insert(types.key(values.clone()), place);
             }
         }
         changes
@@ -321,11 +321,11 @@ impl Writer<'_> {
             if !is_last && view.is_none() && !matches!(effect, Effect::Delete) {
                 view = Some(run.frozen_view()?);
             }
-            let Changes { replacements, places } = Changes::split(&mut old, action.is_update, run);
+            let Changes { replacements, places } = Changes::split(&mut old, action.is_update, &types, run);
             let last = places.values().max().copied();
             let cause_of = |row: &Row| {
                 let referenced = types.referenced(&values(row, &referring), &env.context);
-                places.get(&HashKey(referenced)).copied().or(last)
+                places.get(&types.key(referenced)).copied().or(last)
             };
             let search = Search::referenced(child, key, &types, &old);
             let source = Source {
@@ -420,7 +420,7 @@ impl Writer<'_> {
                 }
             } else {
                 let old = types.referenced(&values(&row, assigned), context);
-                let Some(replacement) = replacements.get(&HashKey(old)) else {
+                let Some(replacement) = replacements.get(&types.key(old)) else {
                     continue;
                 };
                 new = types.referring(replacement, context)?;

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::catalog::{ForeignKey, IndexColumn, Table, keys};
+use meridian_sql_ir::catalog::{ForeignKey, IndexColumn, KeyForm, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::{KeyValue, Pages, Scan, Transaction};
 use meridian_sql_types::encoding::row::large::has_references;
@@ -78,20 +78,43 @@ impl<'a> Search<'a> {
             .collect()
     }
 
-    /// False for a column of an old index that has the padding which the parent's key ignores.
+    /// False for a column of an old index that has the padding which the parent's key ignores,
+    /// and for one that tells apart what the parent's collation does not.
     fn finds_all_in(&self, part: &IndexColumn) -> bool {
         let position = self.key.columns.iter().position(|id| *id == part.column);
-        part.form.ignores_padding()
-            || !self
-                .types
-                .zip(position)
-                .is_some_and(|(types, at)| types.ignores_padding(at))
+        let types = self.types.zip(position);
+        let is_unpadded =
+            part.form.ignores_padding() || !types.is_some_and(|(types, at)| types.ignores_padding(at));
+        is_unpadded && (self.form_for(part).is_none_or(KeyForm::is_deterministic) || self.finds_only_in(part))
+    }
+
+    /// Whether a column of an index has the equality of the search.
+    fn finds_only_in(&self, part: &IndexColumn) -> bool {
+        let wanted = self
+            .form_for(part)
+            .into_iter()
+            .flat_map(KeyForm::nondeterministic);
+        part.form.nondeterministic().eq(wanted)
+    }
+
+    /// The form of the referenced key for a referencing column.
+    fn form_for(&self, part: &IndexColumn) -> Option<&KeyForm> {
+        self.types?
+            .form(self.key.columns.iter().position(|id| *id == part.column)?)
+    }
+
+    /// Wanted values as they are compared.
+    fn key_of(&self, values: Row) -> HashKey {
+        match self.types {
+            Some(types) => types.key(values),
+            None => HashKey(values),
+        }
     }
 
     /// The wanted values that a row would have to have.
     fn values_of(&self, row: &Row, positions: &[usize], env: &Env) -> HashKey {
         let own = values(row, positions);
-        HashKey(match self.types {
+        self.key_of(match self.types {
             Some(types) => types.referenced(&own, &env.context),
             None => own,
         })
@@ -286,7 +309,11 @@ impl ExecutionContext {
                 positions,
                 decoder: RowDecoder::of_index(child, index, Some(&needed), &env.catalog),
                 has_rows: index == 0,
-                wanted: search.wanted.iter().cloned().map(HashKey).collect(),
+                wanted: search
+                    .wanted
+                    .iter()
+                    .map(|values| search.key_of(values.clone()))
+                    .collect(),
                 batch: self.batch(),
                 out,
             };

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
+use meridian_sql_ir::catalog::KeyForm;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{Plan, SetOperation};
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
 use crate::locks::Demand;
-use crate::sort::{Order, Sorter, trimmed};
+use crate::sort::{Order, Sorter, normalized};
 use crate::spill::Spill;
 use crate::stream::Cursor;
 use crate::tables::{KeyTable, eval_into, hash_key, is_same_key};
@@ -62,13 +63,13 @@ impl ExecutionContext {
         &'a self,
         operation: SetOperation,
         all: bool,
-        padded: &'a [usize],
+        forms: &'a [(usize, KeyForm)],
         inputs: &'a [Plan],
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
             let rows = |input| self.rows(input, env.clone());
-            let mut tallies = Tallies::new(operation, all, Key::Row(padded), self.spill(&env));
+            let mut tallies = Tallies::new(operation, all, Key::Row(forms), self.spill(&env));
             let mut inputs = inputs;
             if operation != SetOperation::Union
                 && let Some(right) = inputs.split_off_last()
@@ -86,8 +87,8 @@ impl ExecutionContext {
 /// By what rows are compared.
 enum Key<'a> {
     Computed(&'a [Expr], &'a Env),
-    /// All columns; these without their trailing spaces.
-    Row(&'a [usize]),
+    /// All columns; these in their forms.
+    Row(&'a [(usize, KeyForm)]),
 }
 
 /// Only left rows are returned. All right ones come before them.
@@ -154,8 +155,8 @@ impl<'a> Tallies<'a> {
             for row in batch {
                 let key = match self.key {
                     Key::Row([]) => &row,
-                    Key::Row(padded) => {
-                        buffer = trimmed(row.clone(), padded);
+                    Key::Row(forms) => {
+                        buffer = normalized(row.clone(), forms);
                         &buffer
                     }
                     Key::Computed(keys, env) => eval_into(&mut buffer, keys, &row, env).map(|()| &buffer)?,

@@ -16,6 +16,7 @@ use self::order::SortColumn;
 pub(crate) use self::sorter::Sorter;
 use super::tables::{eval_into, hash_key, is_same_key};
 use super::{Demand, ExecutionContext, Rows, produce};
+use meridian_sql_ir::catalog::KeyForm;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::error::state;
@@ -44,13 +45,11 @@ impl Hash for HashKey {
     }
 }
 
-/// Removes the trailing spaces of the values at these positions.
-pub(crate) fn trimmed(mut row: Row, padded: &[usize]) -> Row {
-    for position in padded {
-        if let Some(Datum::Text(text)) = row.get_mut(*position)
-            && text.ends_with(' ')
-        {
-            *text = text.trim_end_matches(' ').into();
+/// The row as it is compared: without padding, and with sort keys for nondeterministic collations.
+pub(crate) fn normalized(mut row: Row, forms: &[(usize, KeyForm)]) -> Row {
+    for (position, form) in forms {
+        if let Some(value) = row.get_mut(*position) {
+            form.normalize(value);
         }
     }
     row

@@ -107,7 +107,7 @@ fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
     Ok(bytes)
 }
 
-fn decode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(super) fn decode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (value, format) = (text(args, 0)?, text(args, 1)?);
     let bytes = match format.to_ascii_lowercase().as_str() {
         "hex" => parse_hexadecimal(value)?,
@@ -232,7 +232,7 @@ pub fn fed<D: Digest>(digest: D, bytes: &[u8]) -> D {
     interrupt::pieces(bytes).fold(digest, D::chain_update)
 }
 
-fn md5(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(super) fn md5(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::text(hex(&fed(Md5::new(), content(args)?).finalize())))
 }
 

@@ -16,7 +16,7 @@ const GROUPS: [&[&str]; 3] = [
 ];
 
 /// `role`: empty, or a word with a space after it.
-fn charset(args: &[Datum], position: usize, role: &str) -> SqlResult<Charset> {
+pub(super) fn charset(args: &[Datum], position: usize, role: &str) -> SqlResult<Charset> {
     let name = text(args, position)?;
     Charset::named(name).ok_or_else(|| {
         let what = format!("invalid {role}encoding name \"{name}\"");
@@ -24,7 +24,7 @@ fn charset(args: &[Datum], position: usize, role: &str) -> SqlResult<Charset> {
     })
 }
 
-fn converted(bytes: &[u8], from: Charset, to: Charset) -> SqlResult<Datum> {
+pub(super) fn converted(bytes: &[u8], from: Charset, to: Charset) -> SqlResult<Datum> {
     let is_related = |group: &&[&str]| group.contains(&from.name()) && group.contains(&to.name());
     let bytes = if from == to || to == Charset::SQL_ASCII {
         from.count(bytes).map(|_| bytes.to_vec())?

@@ -99,12 +99,12 @@ fn keyed<D: Digest>(data: &[u8], key: &[u8], block: usize) -> Vec<u8> {
         .to_vec()
 }
 
-fn digest(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(super) fn digest(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let digest = with_digest!(text(args, 1)?, hash(bytes(args.first())))?;
     Ok(Datum::Bytea(digest.into()))
 }
 
-fn hmac(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(super) fn hmac(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let name = text(args, 2)?;
     let block = match name.to_ascii_lowercase().as_str() {
         "sha384" | "sha512" => 128,

@@ -73,6 +73,7 @@ mod regex_syntax;
 mod regex_tree;
 mod sets;
 mod similar;
+pub mod sql_ascii;
 mod statistics;
 mod strings;
 mod support;

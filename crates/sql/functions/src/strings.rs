@@ -288,7 +288,7 @@ fn translate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::text(translated))
 }
 
-fn chr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(super) fn chr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let code = int4(args, 0)?;
     let error = |message: &str| {
         let message = format!("requested character {message} for encoding: {code}");

@@ -11,7 +11,7 @@ use meridian_client::proto::NodeStatus;
 use meridian_client::{Client, KeyRange, KvError, ScanOptions};
 use meridian_sql::Context;
 use meridian_sql::catalog::{Catalog, Database, Index, Object, Table, decode_descriptor, keys};
-use meridian_sql::encoding::key::{is_readable, take};
+use meridian_sql::encoding::key::is_readable;
 use meridian_sql::execute::add_labels;
 use meridian_sql::types::text;
 use meridian_types::TableKey;
@@ -143,7 +143,7 @@ fn values(catalog: &Catalog, table: &Table, index: &Index, mut rest: &[u8]) -> S
         let Some(column) = column.filter(|column| is_readable(column.ty.oid)) else {
             break;
         };
-        let Ok(mut value) = take(&mut rest, column.ty.oid, part.is_descending) else {
+        let Some(mut value) = part.take(&mut rest, column.ty.oid) else {
             break;
         };
         add_labels(&mut value, catalog);

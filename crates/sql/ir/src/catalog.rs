@@ -6,6 +6,7 @@
 
 mod basis;
 mod change_log;
+mod collation;
 mod column;
 mod compatibility;
 mod constraint;
@@ -52,6 +53,7 @@ use std::sync::Arc;
 
 pub use basis::Basis;
 pub use change_log::log_changes;
+pub use collation::UserCollation;
 pub use column::{Column, Identity, stored_name};
 pub use compatibility::{Compatibility, TableWrites, WrittenBy};
 pub use constraint::{Action, Check, ForeignKey};
@@ -60,7 +62,7 @@ pub use definitions::*;
 pub(crate) use index::split_covering;
 pub use index::{Index, IndexColumn, InvertedMethod, covering_value};
 pub use jobs::{Job, JobState};
-pub use key_form::KeyForm;
+pub use key_form::{Collated, KeyForm};
 pub use load::{
     Loaded, decode_descriptor, encode_descriptor, is_current, load, load_from, next_version, read_objects,
     store, take_index_id, take_numbers, touch_at, touch_for, version_record,

@@ -28,6 +28,8 @@ impl FunctionId {
     /// The first id of the variants of functions for collations. They share their signatures with
     /// the registry's, so they need ids to be unequal.
     pub const FIRST_VARIANT: Self = Self(1 << 31);
+    /// The same for the variants in a database in SQL_ASCII.
+    pub const FIRST_SQL_ASCII: Self = Self(3 << 30);
 }
 
 /// Computes a value, and may read the catalog.

@@ -6,6 +6,7 @@
 
 mod acl;
 pub mod catalog;
+pub mod collated;
 mod decoder;
 pub mod events;
 pub mod expr;

@@ -26,7 +26,7 @@ pub use subquery::{Subquery, SubqueryKind};
 pub use walk::{ColumnSet, free_columns, has_subquery, is_volatile, visit_deep, visit_deep_mut};
 pub use window::{Bound, Exclude, Frame, FrameUnit, WindowCall};
 
-use crate::catalog::Table;
+use crate::catalog::{Collated, Table};
 pub use crate::expr::ColumnId;
 use crate::expr::Expr;
 use crate::function::Descriptor;
@@ -318,6 +318,8 @@ pub struct Set {
     pub columns: Vec<ColumnId>,
     /// Their types.
     pub types: Vec<Type>,
+    /// For each, its parts under nondeterministic collations. Empty if rows are not compared.
+    pub collated: Vec<Collated>,
 }
 
 /// A WITH query. One that writes runs even if nothing reads it.
@@ -346,6 +348,8 @@ pub struct Recursive {
     pub columns: Vec<ColumnId>,
     /// Their types.
     pub types: Vec<Type>,
+    /// For each, its parts under nondeterministic collations. Empty if rows are not compared.
+    pub collated: Vec<Collated>,
 }
 
 /// Rows to lock.

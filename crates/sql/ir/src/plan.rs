@@ -24,6 +24,7 @@ pub use system::{KeyTest, SystemLookup, SystemScan};
 
 use crate::RowDecoder;
 use crate::catalog::Table;
+use crate::collated::KeyForms;
 use crate::expr::Expr;
 pub use crate::function::WindowFunction;
 pub use crate::logical::{
@@ -94,8 +95,8 @@ pub enum Plan {
         operation: SetOperation,
         /// Whether duplicates stay.
         all: bool,
-        /// The columns whose trailing spaces do not count.
-        padded: Vec<usize>,
+        /// The columns that are not compared as they are.
+        forms: KeyForms,
         /// The inputs, with columns of the same types.
         inputs: Vec<Plan>,
     },
@@ -119,8 +120,8 @@ pub enum Plan {
         step: Box<Plan>,
         /// Whether duplicates stay.
         all: bool,
-        /// The columns whose trailing spaces do not count.
-        padded: Vec<usize>,
+        /// The columns that are not compared as they are.
+        forms: KeyForms,
     },
     /// FOR UPDATE or another locking clause.
     Lock(Box<Plan>, Vec<RowLock>),

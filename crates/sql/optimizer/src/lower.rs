@@ -16,6 +16,7 @@ mod write_mode;
 
 use std::collections::BTreeMap;
 
+use meridian_sql_ir::collated::unmarked_mut;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{self, ColumnId, CteId, Plan as Logical, Relation, visit_deep};
 use meridian_sql_ir::plan::{
@@ -178,7 +179,7 @@ impl<'a> Lowering<'a> {
                     Plan::Set {
                         operation: set.operation,
                         all: set.all,
-                        padded: padding::positions(&set.types),
+                        forms: padding::forms(&set.types, set.collated),
                         inputs,
                     },
                     set.columns,
@@ -296,6 +297,7 @@ impl<'a> Lowering<'a> {
             all,
             columns,
             types,
+            collated,
         } = recursive;
         let first = Box::new(self.relation(first)?);
         self.ctes.insert(id, Some(self.outer.len()));
@@ -303,7 +305,7 @@ impl<'a> Lowering<'a> {
         Ok(Lowered::new(
             Plan::Recursive {
                 id,
-                padded: padding::positions(&types),
+                forms: padding::forms(&types, collated),
                 first,
                 step,
                 all,
@@ -332,12 +334,13 @@ fn function_scan(calls: Vec<FunctionCall>, ordinality: Option<ColumnId>) -> (Fun
 
 fn aggregate(input: Lowered, aggregate: logical::Aggregate, groups: f64) -> Lowered {
     let (mut columns, mut keys): (Vec<_>, Vec<_>) = aggregate.keys.into_iter().unzip();
-    let mut input = input.precompute(&mut keys);
+    let mut input = input.precompute(keys.iter_mut().map(unmarked_mut));
     let mut aggregates = Vec::new();
     for (id, mut call) in aggregate.aggregates {
         let args = call
             .args
             .iter_mut()
+            .map(unmarked_mut)
             .chain(call.order.iter_mut().map(|key| &mut key.expr));
         input = input.precompute_filtered(args.collect(), call.filter.as_mut());
         columns.push(id);

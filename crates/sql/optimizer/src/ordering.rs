@@ -5,7 +5,7 @@ use meridian_sql_ir::plan::{Plan, SetOperation, SortKey, TableScan};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid};
 
-use crate::estimate::IndexInfo;
+use crate::estimate::{IndexInfo, IndexKey};
 use crate::properties::is_volatile;
 use crate::restriction::{Restriction, Test, is_same_key};
 use crate::rewrite::conditions;
@@ -92,8 +92,12 @@ pub(crate) fn provided(
         let is_settled =
             |expr: &Expr| is_fixed(expr) || order.iter().take(done).any(|key| is_same_key(&key.expr, expr));
         if !is_settled(&wanted.expr) {
-            let Some((position, key)) = remaining.find(|(_, key)| !key.expr.as_ref().is_some_and(is_settled))
-            else {
+            let has_one_value = |key: &IndexKey| {
+                key.expr.as_ref().is_some_and(is_settled)
+                    || key.collation.is_some()
+                        && settled_keys(restrictions, &order[..done]).any(|expr| key.is(expr))
+            };
+            let Some((position, key)) = remaining.find(|(_, key)| !has_one_value(key)) else {
                 // No two rows are equal so far, so further keys decide nothing.
                 provided.keys = order.len();
                 break;
@@ -116,6 +120,16 @@ pub(crate) fn provided(
         provided.keys = done + 1;
     }
     provided
+}
+
+/// The expressions that are equal among rows that pass the restrictions, and tie in these keys.
+fn settled_keys<'a>(restrictions: &'a [Restriction], order: &'a [SortKey]) -> impl Iterator<Item = &'a Expr> {
+    let fixed = restrictions
+        .iter()
+        .filter(|found| matches!(found.test, Test::Equal(_)));
+    fixed
+        .map(|found| &found.key)
+        .chain(order.iter().map(|key| &key.expr))
 }
 
 /// Tells the scans below that probably only the sum of `counts` rows are needed.

@@ -3,6 +3,7 @@
 //! Conditions keep their order, inner ones first, so that one can guard the next against an error.
 //! Volatile ones stay where they were written, unless they are [`guards`].
 
+use meridian_sql_ir::collated::is_marked;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{
     ColumnId, ColumnSet, Join, JoinKind, Plan, Set, free_columns, visit_deep_mut,
@@ -82,7 +83,15 @@ fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>, inlines: bool) -> Vec<
                 .aggregates
                 .iter()
                 .map(|(id, _)| *id)
-                .chain(aggregate.groupings.iter().map(|(id, _)| *id));
+                .chain(aggregate.groupings.iter().map(|(id, _)| *id))
+                // Under a nondeterministic collation, a condition can tell a group's rows apart.
+                .chain(
+                    aggregate
+                        .keys
+                        .iter()
+                        .filter(|(_, key)| is_marked(key))
+                        .map(|(id, _)| *id),
+                );
             let subqueries = extract(&mut conditions, &has_correlated_subquery);
             let passing = through_definitions(&mut conditions, &aggregate.keys, &results.collect(), inlines);
             conditions.extend(subqueries);
@@ -184,7 +193,11 @@ fn varying_columns(plan: &Plan) -> ColumnSet {
 
 fn push_set(set: &mut Set, mut conditions: Vec<Expr>, inlines: bool) -> Vec<Expr> {
     // A copy of a subquery would run once more.
-    let remaining = extract(&mut conditions, &has_subquery);
+    let mut remaining = extract(&mut conditions, &has_subquery);
+    // Under a nondeterministic collation, a condition can tell equal rows apart.
+    if set.collated.iter().any(|parts| !parts.is_empty()) {
+        remaining.append(&mut conditions);
+    }
     for input in &mut set.inputs {
         let mut copies = conditions.clone();
         for copy in &mut copies {

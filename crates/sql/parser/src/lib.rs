@@ -54,6 +54,8 @@ pub struct Options {
     pub backslash_quote: bool,
     /// Whether an escape in `'…'` causes a warning.
     pub escape_string_warning: bool,
+    /// Whether the database is in SQL_ASCII, so that an escape can stand for any byte.
+    pub is_sql_ascii: bool,
 }
 
 impl Default for Options {
@@ -62,6 +64,7 @@ impl Default for Options {
             standard_conforming_strings: true,
             backslash_quote: true,
             escape_string_warning: true,
+            is_sql_ascii: false,
         }
     }
 }

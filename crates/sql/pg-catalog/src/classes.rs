@@ -277,7 +277,11 @@ impl<'a> Entry<'a> {
             Object::View(view) => Source::View(view),
             Object::Sequence(sequence) => Source::Sequence(sequence),
             Object::Type(found) if found.as_composite().is_some() => Source::Composite(found),
-            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) | Object::Type(_) => return None,
+            Object::Schema(_)
+            | Object::Routine(_)
+            | Object::Enum(_)
+            | Object::Type(_)
+            | Object::Collation(_) => return None,
         };
         Some(Self {
             oid: object.oid(),

@@ -11,6 +11,7 @@ use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, Trigger
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
@@ -172,6 +173,9 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             found.constraints(table);
             found.policies(table);
             found.partitioning(table);
+            for part in table.partition_key.iter().flat_map(|key| &key.parts) {
+                found.uses_collation(own, part.key.collation.as_deref());
+            }
             table.source_view().iter().for_each(|view| found.view(view));
         }
         Object::View(view) => found.view(view),
@@ -196,7 +200,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             }
         }
         Object::Type(own) => found.domain(own),
-        Object::Enum(_) => {}
+        Object::Enum(_) | Object::Collation(_) => {}
     }
     found.all
 }
@@ -268,6 +272,15 @@ impl Collector<'_> {
         }
     }
 
+    fn uses_collation(&mut self, dependent: Target, stored: Option<&str>) {
+        if let Some(found) = stored
+            .and_then(Collation::named)
+            .filter(|found| !found.is_built_in())
+        {
+            self.add(dependent, Target::Object(found.oid()), Kind::Normal);
+        }
+    }
+
     fn domain(&mut self, found: &UserType) {
         let (catalog, own) = (&self.env.catalog, Target::Object(found.oid));
         if let Some(range) = found.as_range() {
@@ -282,6 +295,7 @@ impl Collector<'_> {
         }
         let Some(domain) = found.as_domain() else { return };
         self.uses_type(own, domain.over.oid);
+        self.uses_collation(own, domain.collation.as_deref());
         if let Some(text) = &domain.default {
             let mut used = self.used_by(text, Some(catalog.base_type(domain.over)));
             used.retain(|(oid, _)| *oid != found.oid);
@@ -300,10 +314,9 @@ impl Collector<'_> {
         let oid = self.object.oid();
         let (own, default) = (Target::Column(oid, column.id), Target::Default(oid, column.id));
         // A view cannot lose a column.
-        self.uses_type(
-            self.object.any_view().map_or(own, |_| Target::Query(oid)),
-            column.declared().oid,
-        );
+        let dependent = self.object.any_view().map_or(own, |_| Target::Query(oid));
+        self.uses_type(dependent, column.declared().oid);
+        self.uses_collation(dependent, column.collation.as_deref());
         if let Some(text) = super::attributes::expression_of(column) {
             self.add(
                 default,
@@ -331,6 +344,9 @@ impl Collector<'_> {
             .map(|id| (table.oid, *id))
             .collect();
         self.uses(own, &columns, Kind::Automatic);
+        for key in &index.columns {
+            self.uses_collation(Target::Index(index.oid), key.collation.as_deref());
+        }
         if index.is_inverted() {
             for class in super::indexes::operator_classes(self.env, table, index)
                 .into_iter()

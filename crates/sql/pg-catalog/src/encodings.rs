@@ -25,7 +25,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     }),
 ];
 
-/// The encoding of every database.
+/// The usual encoding of a database.
 pub const UTF8: i32 = Charset::UTF8.number();
 
 /// The name of the encoding with this number.

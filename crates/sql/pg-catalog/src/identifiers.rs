@@ -5,7 +5,6 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
 use meridian_sql_ir::system::Lookup;
-use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::limits;
 use meridian_sql_types::types::array;
@@ -94,15 +93,7 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
             .oid),
         Oid::REGCOLLATION => {
             let name = names::parse(text)?;
-            let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
-            let found = Collation::named(&name.name).filter(|_| is_searched);
-            found.map(Collation::oid).ok_or_else(|| {
-                let what = format!(
-                    "collation \"{}\" for encoding \"UTF8\" does not exist",
-                    name.dotted()
-                );
-                SqlError::new(state::UNDEFINED_OBJECT, what)
-            })
+            Ok(names::binder(lookup).collation_named(&name)?.oid())
         }
         Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::find(text, ty),
         Oid::REGNAMESPACE => lookup.catalog.schema(&plain_name()?),
@@ -232,7 +223,7 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
             .catalog
             .type_descriptor(oid)
             .map(|_| names::type_name(env, oid)),
-        Oid::REGCOLLATION => Some(quoted(env, Collation::from_oid(oid)?.name())),
+        Oid::REGCOLLATION => Some(crate::collations::shown(env, env.catalog.collation(oid)?)),
         Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::name_of(oid, ty),
         Oid::REGNAMESPACE => Some(quoted(env, &env.catalog.object(oid)?.as_schema()?.name)),
         Oid::REGROLE => role_name(&env.context, &env.catalog, oid).map(|name| quoted(env, name)),

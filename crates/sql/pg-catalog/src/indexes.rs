@@ -105,11 +105,15 @@ fn key_column(env: &Env, table: &Table, key: &IndexColumn) -> Column {
         None => {
             let text = key.expression.as_deref().unwrap_or_default();
             let bound = names::inspector(env).stored_expression(text, table);
+            let collation = bound
+                .as_ref()
+                .ok()
+                .and_then(|bound| names::inspector(env).row_collation(table, bound));
             let name = parse_stored(text).ok().and_then(|expr| output_name(&expr));
             (
                 name.unwrap_or_else(|| "expr".to_owned()),
                 bound.map_or(Oid::UNKNOWN.into(), |bound| bound.ty),
-                None,
+                collation.map(String::from),
             )
         }
     };
@@ -214,11 +218,7 @@ pub(super) fn key_clause(
     is_pretty: bool,
 ) -> String {
     let mut text = key_text(env, table, key, is_pretty);
-    text.extend(
-        key.collation
-            .as_ref()
-            .map(|name| format!(" COLLATE {}", quoted(env, name))),
-    );
+    text.extend(crate::collations::clause(env, key.collation.as_ref()));
     text.extend(class_clause(env, table, index, key));
     text
 }

@@ -13,7 +13,7 @@ mod attributes;
 mod built_in_acl;
 mod casts;
 pub mod classes;
-mod collations;
+pub mod collations;
 mod comments;
 mod constraints;
 pub mod databases;

@@ -186,7 +186,7 @@ pub fn column<'a>(object: &'a Object, name: &str) -> SqlResult<&'a Column> {
 /// The schema and the name of a relation of any kind.
 pub(super) fn locate(catalog: &Catalog, oid: Oid) -> Option<(Oid, &str)> {
     match catalog.object(oid).map(|object| &**object) {
-        Some(Object::Schema(_) | Object::Routine(_) | Object::Enum(_)) => None,
+        Some(Object::Schema(_) | Object::Routine(_) | Object::Enum(_) | Object::Collation(_)) => None,
         Some(Object::Type(found)) if found.as_composite().is_none() => None,
         Some(object) => Some((object.schema(), object.name())),
         None if oid.0 < FIRST_OID => builtins()

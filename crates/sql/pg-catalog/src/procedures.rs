@@ -8,7 +8,6 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Volatility};
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
 use meridian_sql_ir::system::Relation;
-use meridian_sql_types::collation::Collation;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use self::listed::{INTERNAL, PLPGSQL, SQL};
@@ -158,8 +157,8 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
             None => visibility(super::operators::all().any(|found| found.id.0 == oid.0)),
         })
     }),
-    Descriptor::catalog("pg_collation_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
-        Ok(visibility(Collation::from_oid(oid_at(args, 0)).is_some()))
+    Descriptor::catalog("pg_collation_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
+        Ok(super::collations::is_visible(env, oid_at(args, 0)))
     }),
     Descriptor::catalog("pg_opclass_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
         Ok(visibility(

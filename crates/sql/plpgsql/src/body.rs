@@ -179,6 +179,7 @@ pub(super) fn compile(
     };
     let options = Options {
         standard_conforming_strings: binder.context.settings.is_on("standard_conforming_strings"),
+        is_sql_ascii: binder.context.client_encoding.is_unconverted(),
         ..Options::default()
     };
     let compile = || {

@@ -246,7 +246,11 @@ impl RowWriter {
 fn put_text(out: &mut BytesMut, text: &str, charset: Charset) -> SqlResult<()> {
     match charset.is_plain() {
         true => put_value(out, text.as_bytes()),
-        false => put_value(out, &charset.encode(text)?),
+        false => {
+            let encoded = charset.encode(text)?;
+            charset.check_unconverted(&encoded)?;
+            put_value(out, &encoded)
+        }
     }
 }
 

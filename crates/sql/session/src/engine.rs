@@ -229,6 +229,7 @@ pub struct Engine {
     jobs: jobs::DatabaseJobs,
     /// Those of the advisory locks of its sessions.
     releases: Releases,
+    siblings: Mutex<databases::Siblings>,
 }
 
 impl Engine {
@@ -312,6 +313,7 @@ impl Engine {
             statistics,
             transactions,
             queue: notifications::Queue::default(),
+            siblings: Mutex::default(),
             hub: notifications::Hub::new(store.clone(), monitor.jobs.commits()),
             jobs: jobs::DatabaseJobs::new(&monitor.jobs, &options.database),
             newest_version: monitor.announcements.catalog_version(database),

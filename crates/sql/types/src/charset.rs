@@ -1,6 +1,7 @@
 //! PostgreSQL's character sets, and their conversions from and to UTF-8, in which texts are stored.
 
 mod binary;
+pub mod raw;
 mod table;
 
 use std::borrow::Cow;
@@ -14,6 +15,9 @@ use crate::{SqlError, SqlResult};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Charset(u8);
 
+/// Added to the number of a client's character set if its database is in SQL_ASCII.
+const UNCONVERTED: u8 = 0x80;
+
 impl Default for Charset {
     fn default() -> Self {
         Self::UTF8
@@ -23,7 +27,7 @@ impl Default for Charset {
 impl Charset {
     /// Requests no conversion.
     pub const SQL_ASCII: Self = Self(0);
-    /// The server encoding of every database.
+    /// The server encoding of all databases but those in SQL_ASCII.
     pub const UTF8: Self = Self(6);
 
     /// All of them, in the order of their numbers.
@@ -51,12 +55,36 @@ impl Charset {
     }
 
     fn definition(self) -> &'static Definition {
-        &DEFINITIONS[usize::from(self.0)]
+        &DEFINITIONS[usize::from(self.0 & !UNCONVERTED)]
+    }
+
+    /// The same character set for a client whose database may be in SQL_ASCII. Its texts are then
+    /// checked, but keep their [bytes](raw).
+    #[must_use]
+    pub const fn unconverted_if(self, is_sql_ascii: bool) -> Self {
+        Self(if is_sql_ascii {
+            self.0 | UNCONVERTED
+        } else {
+            self.0 & !UNCONVERTED
+        })
+    }
+
+    /// Whether it is that of a client whose database is in SQL_ASCII.
+    pub const fn is_unconverted(self) -> bool {
+        self.0 & UNCONVERTED != 0
+    }
+
+    /// Refuses unconverted bytes that are no text for the client.
+    pub fn check_unconverted(self, bytes: &[u8]) -> SqlResult<()> {
+        match self.is_unconverted() {
+            true => self.unconverted_if(false).count(bytes).map(drop),
+            false => Ok(()),
+        }
     }
 
     /// Its encoding ID in the catalog.
     pub const fn number(self) -> i32 {
-        self.0 as i32
+        (self.0 & !UNCONVERTED) as i32
     }
 
     /// Its canonical name.
@@ -88,6 +116,9 @@ impl Charset {
         if self.is_plain() || bytes.iter().paced().all(|byte| (1..0x80).contains(byte)) {
             return utf8(bytes).map(Cow::Borrowed);
         }
+        if self.is_unconverted() {
+            return self.check_unconverted(bytes).map(|()| raw::text(bytes));
+        }
         let (mapping, mut text) = (self.supported()?.definition().mapping(), String::new());
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -102,6 +133,9 @@ impl Charset {
     pub fn encode(self, text: &str) -> SqlResult<Cow<'_, [u8]>> {
         if self.is_plain() || text.is_ascii() {
             return Ok(text.as_bytes().into());
+        }
+        if self.is_unconverted() {
+            return Ok(raw::bytes(text));
         }
         let (mapping, mut bytes) = (self.supported()?.definition().mapping(), Vec::new());
         for character in text.chars().paced() {

@@ -93,9 +93,20 @@ impl Binder<'_> {
         }
         let properties = self.common_properties(&call.args);
         self.require_agreement(properties.collation)?;
+        if call.function.name == "mode" {
+            self.require_deterministic(&call.args, "mode")?;
+        }
+        let args = match clauses.distinct {
+            true => call
+                .args
+                .into_iter()
+                .map(|arg| self.marked_key(arg))
+                .collect::<SqlResult<_>>()?,
+            false => call.args,
+        };
         let aggregate = AggregateCall {
             function: call.function,
-            args: call.args,
+            args,
             is_distinct: clauses.distinct,
             order,
             filter: clauses.filter.take(),

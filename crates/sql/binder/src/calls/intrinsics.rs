@@ -154,7 +154,12 @@ impl Binder<'_> {
             (Derivation::Default, ty) if ty != Oid::UNKNOWN => Collation::DEFAULT,
             _ => return Ok(Expr::null(Oid::TEXT)),
         };
-        Ok(text_constant(&quote_identifier(collation.name())))
+        Ok(text_constant(&crate::deparse::format_collation(
+            self.catalog,
+            &self.search_path,
+            collation,
+            &quote_identifier,
+        )))
     }
 }
 

@@ -2,7 +2,8 @@
 //! [`SortCollation`].
 
 use meridian_sql_functions::collation::SORT_KEY;
-use meridian_sql_ir::catalog::FieldPath;
+use meridian_sql_ir::catalog::Collated;
+use meridian_sql_ir::collated;
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_types::collation::Collation;
@@ -20,30 +21,22 @@ pub(crate) enum SortCollation {
     /// Of strings, or of arrays of them.
     Whole(Collation),
     /// Of records, or of arrays of them.
-    Fields(Vec<(FieldPath, Collation)>),
+    Fields(Collated),
 }
 
 impl SortCollation {
     /// The name of the collation, or for each field a record of its path and such a name.
     pub(super) fn argument(&self) -> Expr {
-        let field = |(path, collation): &(FieldPath, Collation)| {
-            let path = path
-                .iter()
-                .map(|position| Datum::Int4(i32::try_from(*position).unwrap_or(i32::MAX)));
-            Datum::Record(path.chain([Datum::text(collation.name())]).collect())
-        };
         match self {
-            Self::Whole(collation) => Expr::constant(Datum::text(collation.name()), Oid::TEXT),
-            Self::Fields(fields) => {
-                Expr::constant(Datum::Record(fields.iter().map(field).collect()), Oid::RECORD)
-            }
+            Self::Whole(collation) => Expr::constant(Datum::text(&*collation.name()), Oid::TEXT),
+            Self::Fields(fields) => collated::fields(fields),
         }
     }
 }
 
 /// `ARRAY[ROW(key, value)]`. The third argument says whether the value is a `character`.
 pub(super) static WITH_SORT_KEY: Descriptor = Descriptor::pure(
-    "with_sort_key",
+    collated::WITH_SORT_KEY,
     &[Oid::ANY, Oid::ANY, Oid::BOOL],
     RECORDS,
     |context, args| {
@@ -76,7 +69,7 @@ pub(super) static ELEMENT_KEYS: Descriptor =
             return Err(unexpected());
         };
         let keys = array.values.iter().map(|value| key(context, value, collation));
-        Ok(Datum::array(Oid::BYTEA, keys.collect::<SqlResult<_>>()?))
+        Ok(array.with_values(Oid::BYTEA, keys.collect::<SqlResult<_>>()?))
     });
 
 /// For a record, or an array of records.

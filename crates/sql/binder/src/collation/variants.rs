@@ -3,10 +3,11 @@
 use std::sync::LazyLock;
 
 use meridian_sql_functions::collation::{CaseRules, VARIANTS};
+use meridian_sql_functions::sql_ascii;
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::{Descriptor, FunctionId};
 use meridian_sql_types::collation::Collation;
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::Binder;
 
@@ -29,7 +30,30 @@ static DESCRIPTORS: LazyLock<Vec<(CaseRules, Descriptor)>> = LazyLock::new(|| {
         .collect()
 });
 
+static SQL_ASCII: LazyLock<Vec<Descriptor>> = LazyLock::new(|| {
+    let all = sql_ascii::VARIANTS.iter().map(Descriptor::of_function);
+    all.zip((FunctionId::FIRST_SQL_ASCII.0..).map(FunctionId))
+        .map(|(variant, id)| Descriptor { id, ..variant })
+        .collect()
+});
+
 impl Binder<'_> {
+    /// The function itself, or its variant for the encoding of the database.
+    pub(crate) fn encoding_variant(&self, function: &'static Descriptor) -> SqlResult<&'static Descriptor> {
+        if !self.catalog.database.properties.is_sql_ascii {
+            return Ok(function);
+        }
+        if matches!(function.name, "normalize" | "is_normalized" | "unistr") {
+            return Err(SqlError::unsupported(format!(
+                "{} in a database in SQL_ASCII",
+                function.name
+            )));
+        }
+        let mut variants = SQL_ASCII.iter();
+        let found = variants.find(|variant| (variant.name, variant.args) == (function.name, function.args));
+        Ok(found.unwrap_or(function))
+    }
+
     /// The function itself, or its variant for the collation of the inputs.
     pub(crate) fn collated_variant(
         &self,

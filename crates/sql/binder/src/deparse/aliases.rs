@@ -94,7 +94,11 @@ impl<'a> Deparser<'a> {
             Object::Table(table) => Some(&table.columns),
             Object::View(view) => Some(&view.columns),
             Object::Type(found) => Some(found.attributes()),
-            Object::Schema(_) | Object::Routine(_) | Object::Sequence(_) | Object::Enum(_) => None,
+            Object::Schema(_)
+            | Object::Routine(_)
+            | Object::Sequence(_)
+            | Object::Enum(_)
+            | Object::Collation(_) => None,
         }
     }
 

@@ -103,7 +103,7 @@ impl Printer<'_> {
             Kind::Segment(input) => self.expr(input)?,
             Kind::Collate(input, collation) => STYLE.postfix(
                 self.expr(input)?,
-                &format!("COLLATE {}", names.quoted(collation.name())),
+                &format!("COLLATE {}", names.collation(*collation)),
             ),
             Kind::ToEnum(input) | Kind::Cast { input, .. } => {
                 STYLE.cast(self.expr(input)?, &names.type_name(expr.ty))

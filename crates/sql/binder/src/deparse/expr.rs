@@ -134,7 +134,7 @@ impl Deparser<'_> {
             ExprKind::Collate { operand, collation } => {
                 let operand = style.at(self.expr(operand), OPERAND);
                 Fragment::new(
-                    format!("{operand} COLLATE {}", self.quoted(&collation.name)),
+                    format!("{operand} COLLATE {}", self.collation(collation)),
                     Class::Loose,
                 )
             }

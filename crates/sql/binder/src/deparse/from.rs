@@ -150,9 +150,9 @@ impl Deparser<'_> {
                  type_name,
                  collation,
              }| {
-                let collation = collation.as_ref().map_or_else(String::new, |name| {
-                    format!(" COLLATE {}", self.quoted(&name.name))
-                });
+                let collation = collation
+                    .as_ref()
+                    .map_or_else(String::new, |name| format!(" COLLATE {}", self.collation(name)));
                 format!(
                     "{} {}{collation}",
                     self.quoted(&name.value),

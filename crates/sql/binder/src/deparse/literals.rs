@@ -125,6 +125,16 @@ impl Deparser<'_> {
         }
     }
 
+    /// The name after COLLATE.
+    pub(super) fn collation(&mut self, written: &ast::QualifiedName) -> String {
+        let named = self.mentions.objects.get(&written.location.0);
+        let Some(found) = named.and_then(|oid| self.names.catalog.user_collation(*oid)) else {
+            return self.quoted(&written.name);
+        };
+        self.depend_on(found.oid, 0);
+        self.names.collation(found.rules)
+    }
+
     /// Records a dependency, unless the object is built in.
     pub(super) fn depend_on(&mut self, oid: Oid, column: u32) {
         if oid.0 >= meridian_sql_ir::catalog::FIRST_OID {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_sql_functions::quote;
 use meridian_sql_ir::catalog::{Catalog, FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::system::{Builtins, MERIDIAN, MERIDIAN_ALIAS, extension_home, unlisted_schema_name};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::types::{datetime, numeric, text};
@@ -53,6 +54,20 @@ pub fn format_type(catalog: &Catalog, search_path: &[Oid], ty: Type) -> String {
     }
 }
 
+/// The same for a collation.
+pub fn format_collation(
+    catalog: &Catalog,
+    search_path: &[Oid],
+    collation: Collation,
+    quoted: &dyn Fn(&str) -> String,
+) -> String {
+    let (schema, name) = catalog.collation_name(collation);
+    match catalog.find_collation(search_path, name) == Some(collation) {
+        true => quoted(name),
+        false => format!("{}.{}", quoted(catalog.schema_name(schema)), quoted(name)),
+    }
+}
+
 /// Whom a text is for.
 #[derive(Clone, Copy)]
 pub(crate) struct Names<'a> {
@@ -82,6 +97,12 @@ impl<'a> Names<'a> {
 
     pub(super) fn type_name(&self, ty: impl Into<Type>) -> String {
         format_type(self.catalog, self.search_path, ty.into())
+    }
+
+    pub(super) fn collation(&self, collation: Collation) -> String {
+        format_collation(self.catalog, self.search_path, collation, &|name| {
+            self.quoted(name)
+        })
     }
 
     /// The schema and the name of a relation or an index.
@@ -206,6 +227,7 @@ impl<'a> Names<'a> {
                     format!("{}.unaccent", self.quoted(self.catalog.schema_name(oid)))
                 }))
             }
+            Oid::REGCOLLATION => Some(self.collation(self.catalog.user_collation(object)?.rules)),
             Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::name_of(object, ty),
             Oid::REGNAMESPACE => self
                 .catalog

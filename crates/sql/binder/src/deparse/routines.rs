@@ -110,6 +110,7 @@ impl Deparser<'_> {
             let routine = names.catalog.routine(*oid).map(|found| names.routine(found));
             replaced.extend(
                 routine
+                    .or_else(|| Some(names.collation(names.catalog.user_collation(*oid)?.rules)))
                     .or_else(|| names.relation(*oid, &self.ctes_in_scope))
                     .map(|name| (*location, (*oid, name))),
             );

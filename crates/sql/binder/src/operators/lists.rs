@@ -158,9 +158,13 @@ impl Binder<'_> {
             self.implicitly(array, array_type)?,
         ];
         self.guard_ctid(operator.function, &mut operands);
-        if operator.function.comparison.is_some_and(Comparison::is_ordering)
-            && let Some(collation) = self.sort_collation(&operands)?
-        {
+        self.adapt_search(operator.function, &mut operands)?;
+        let collation = match operator.function.comparison.map(Comparison::is_ordering) {
+            Some(true) => self.sort_collation(&operands)?,
+            Some(false) => self.equality_collation(&operands)?,
+            None => None,
+        };
+        if let Some(collation) = collation {
             let [left, array] = operands;
             operands = [sort_key(left, &collation), element_keys(array, &collation)];
             operator = self.find_operator(symbol, &[operands[0].ty.oid; 2])?;

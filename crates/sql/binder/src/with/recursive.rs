@@ -2,6 +2,7 @@
 
 use meridian_sql_ir::logical::{Plan, Query, Recursive};
 use meridian_sql_parser::ast::{self, Location, SetOperation};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -196,6 +197,7 @@ impl Binder<'_> {
             first: first.into(),
             step: step.into(),
             all: terms.all,
+            collated: self.collated_columns(&columns, !terms.all)?,
             columns: columns.iter().map(|column| column.id).collect(),
             types: columns.iter().map(|column| column.ty).collect(),
         };
@@ -240,11 +242,12 @@ impl Binder<'_> {
             }
             let initial = self
                 .collation_of(&value_of(column))?
-                .map_or("default", |collation| collation.name());
+                .unwrap_or(Collation::DEFAULT);
             let overall = self
                 .collation_of(&value_of(&step.columns[position]))?
-                .map_or(initial, |collation| collation.name());
+                .unwrap_or(initial);
             if initial != overall && !self.is_lenient() {
+                let [initial, overall] = [initial, overall].map(|collation| self.collation_label(collation));
                 return Err(mismatch(
                     state::COLLATION_MISMATCH,
                     "collation",

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::catalog::Database;
-use meridian_sql_ir::catalog::databases::{Properties, exists, unknown};
-use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::catalog::databases::{Properties, exists};
 use meridian_sql_parser::ast::{self, Parameter};
 use meridian_sql_pg_catalog::encodings;
+use meridian_sql_types::charset::Charset;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
+use super::Template;
 use crate::grant::existing_role;
 
 /// The empty databases that new ones are copies of in PostgreSQL.
@@ -89,14 +90,14 @@ impl<'a> Options<'a> {
                     .next()
                     .unwrap_or_default()
                     .trim_end_matches("-x-icu");
-                let found = Collation::named(&format!("{}-x-icu", bare.replace('_', "-")));
+                let found = Collation::built_in(&format!("{}-x-icu", bare.replace('_', "-")));
                 Some(found.ok_or_else(|| SqlError::unsupported(format!("the ICU locale \"{tag}\"")))?)
             }
             _ => return invalid(format!("unrecognized locale provider: {provider}")),
         };
         let collation = collation
             .filter(|found| !found.is_bytewise())
-            .map(|found| found.name().to_owned());
+            .map(|found| found.name().into_owned());
         Ok(Properties {
             collate,
             ctype,
@@ -109,20 +110,31 @@ impl<'a> Options<'a> {
 
 /// The collation of a locale like `de_CH.UTF-8`.
 fn libc_collation(name: &str) -> SqlResult<Collation> {
-    let (locale, encoding) = name.split_once('.').unwrap_or((name, "UTF8"));
-    let found = Collation::named(if name.is_empty() { "C" } else { locale });
-    let found = found.filter(|found| !found.is_icu() && encodings::named(encoding) == Some(encodings::UTF8));
-    found.ok_or_else(|| {
+    Collation::of_libc(name).ok_or_else(|| {
         SqlError::wrong_object(format!("invalid locale name: \"{name}\""))
             .hint("Use C, or a name like en_US.UTF-8.")
     })
+}
+
+/// Texts in SQL_ASCII are bytes, which no locale can order.
+fn use_sql_ascii(properties: &mut Properties) -> SqlResult<()> {
+    if properties.icu_locale.is_some() {
+        return Err(SqlError::invalid_value(
+            "encoding \"SQL_ASCII\" is not supported with ICU provider",
+        ));
+    }
+    if properties.collation.is_some() {
+        return Err(SqlError::unsupported("a database in SQL_ASCII with this locale").hint("Use LOCALE 'C'."));
+    }
+    properties.is_sql_ascii = true;
+    Ok(())
 }
 
 /// The database that a statement describes, and its template unless that is an empty one.
 pub fn new_database(
     create: &ast::CreateDatabase,
     context: &Context,
-) -> SqlResult<(Database, Option<String>)> {
+) -> SqlResult<(Database, Option<Template>)> {
     let ast::CreateDatabase { name, options } = create;
     let mut options = Options::new(options)?;
     let owner = existing_role(
@@ -130,6 +142,8 @@ pub fn new_database(
         &options.take("owner").unwrap_or_else(|| context.user.clone()),
     )?;
     let mut database = Database::new(&name.value, &owner);
+    let is_given = |name: &str| options.0.get(name).is_some_and(|option| option.value.is_some());
+    let (has_encoding, has_provider) = (is_given("encoding"), is_given("locale_provider"));
     database.properties = options.take_locale()?;
     if let Some(encoding) = options.take("encoding") {
         let number = encoding
@@ -138,10 +152,11 @@ pub fn new_database(
             .filter(|number| encodings::name(*number).is_some());
         match number.or_else(|| encodings::named(&encoding)) {
             Some(encodings::UTF8) => {}
+            Some(number) if number == Charset::SQL_ASCII.number() => use_sql_ascii(&mut database.properties)?,
             Some(_) => {
                 return Err(
                     SqlError::unsupported(format!("a database with the encoding {encoding}"))
-                        .hint("Use UTF8."),
+                        .hint("Use UTF8, or SQL_ASCII for any bytes."),
                 );
             }
             None => {
@@ -152,7 +167,7 @@ pub fn new_database(
             }
         }
     }
-    // It says how the template is copied, and there is nothing to copy.
+    // It says how PostgreSQL copies the files of the template.
     if let Some(strategy) = options.take("strategy")
         && !["wal_log", "file_copy"].contains(&strategy.to_lowercase().as_str())
     {
@@ -170,24 +185,17 @@ pub fn new_database(
     }
     let template = options
         .take("template")
-        .filter(|name| !TEMPLATES.contains(&name.as_str()));
+        .filter(|name| !TEMPLATES.contains(&name.as_str()))
+        .map(|name| Template {
+            name,
+            has_encoding,
+            has_provider,
+        });
     options.finish(&mut database)?;
     if TEMPLATES.contains(&name.value.as_str()) {
         return Err(exists(&name.value));
     }
     Ok((database, template))
-}
-
-/// Refuses to copy a database.
-pub async fn check_template(txn: &dyn Transaction, template: Option<&str>) -> SqlResult<()> {
-    let Some(name) = template else { return Ok(()) };
-    Database::named(txn, name, false)
-        .await?
-        .ok_or_else(|| unknown(name))?;
-    Err(
-        SqlError::unsupported("a template other than template0 and template1")
-            .hint("Copy the database with pg_dump."),
-    )
 }
 
 /// Applies the options of ALTER DATABASE.

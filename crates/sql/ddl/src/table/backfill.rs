@@ -13,6 +13,7 @@ use meridian_sql_ir::catalog::{Job, Table, keys};
 use meridian_sql_ir::expr::{Expr, Row, eval_all};
 use meridian_sql_ir::plan::{TableRules, TableScan};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::memory::size;
 
 use super::row_copier::RowCopier;
@@ -178,12 +179,27 @@ impl Ddl<'_> {
             if !values.is_empty() {
                 self.discard(table.storage).await?;
                 table.storage = self.oid().await?.0;
+                // Plans take the forms of its partitions' keys from its own.
+                let mut indexes = table.indexes.clone();
+                for index in indexes.iter_mut().skip(1) {
+                    self.choose_format(&table, index, false)?;
+                }
+                table.indexes = indexes;
                 self.put_table(table);
             }
             return Ok(retyped);
         }
         if !values.is_empty() || key(old) != key(&table) {
             retyped.with_new_values = self.rewrite(old, &mut table, values).await?;
+            // Without its nondeterministic collation, a value no longer equals all that it did.
+            let has_lost_equality = |id: &&u32| {
+                let [before, now] =
+                    [old, &table].map(|table| Collation::named(table.column(**id)?.collation.as_ref()?));
+                before != now && before.is_some_and(|collation| !collation.is_deterministic())
+            };
+            retyped
+                .with_new_values
+                .extend(values.keys().filter(has_lost_equality));
         } else {
             if let Some(first) = table.indexes.iter().position(|index| index.id >= old.next_index) {
                 self.backfill_indexes(&mut table, first).await?;

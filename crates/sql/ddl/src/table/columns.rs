@@ -205,7 +205,7 @@ pub(crate) fn stored_collation(collation: Collation, ty: Oid) -> Option<String> 
     } else {
         "default"
     };
-    (ty.is_collatable() && collation.name() != default).then(|| collation.name().to_owned())
+    (ty.is_collatable() && collation.name() != default).then(|| collation.name().into_owned())
 }
 
 pub(super) fn refuse_system_name(name: &str) -> SqlResult<()> {

@@ -131,11 +131,14 @@ impl Ddl<'_> {
         let ty = self.key_type(table, &column)?;
         if let Some(name) = collation {
             let collation = self.binder().collation_for(name, ty)?;
+            let value = self.key_value(table, &column)?;
+            let inherited = self.binder().row_collation(table, &value);
+            let inherited = inherited.and_then(|collation| stored_collation(collation, ty));
             let inherited = table
                 .column(column.column)
-                .and_then(|column| column.collation.clone());
+                .map_or(inherited, |column| column.collation.clone());
             column.collation =
-                (stored_collation(collation, ty) != inherited).then(|| collation.name().to_owned());
+                (stored_collation(collation, ty) != inherited).then(|| collation.name().into_owned());
         }
         let name = operator_class
             .as_ref()

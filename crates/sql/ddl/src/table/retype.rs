@@ -5,6 +5,7 @@ use meridian_sql_ir::catalog::{Column, Index, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_optimizer::optimize_expr;
 use meridian_sql_parser::ast::{self, QualifiedName, SequenceOption, TypeName};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::cast::CastContext;
@@ -35,13 +36,25 @@ impl Ddl<'_> {
                 .detail(format!("Column \"{name}\" is a generated column.")));
         }
         let ty = self.column_type(name, type_name)?;
+        let was_ordered_by = self.order_of(column.ty, column)?;
         column.collation = self.column_collation(collation, ty.oid)?;
         self.require_storable(name, ty.oid)?;
         let value = self.converted(old, column, ty, using)?;
         self.retype_identity(old, column, ty, type_name).await?;
         let declared = self.catalog.declare_column(column.id, String::new(), ty);
         let ty = declared.ty;
-        if using.is_some() || !column.keeps_values_as(ty) || self.is_in_index_expression(old, column.id) {
+        // The keys of indexes follow the collation. Partitions may have indexes of their own.
+        let is_key = old.is_partitioned()
+            || old
+                .indexes
+                .iter()
+                .any(|index| index.column_ids().contains(&column.id));
+        let has_new_keys = is_key && was_ordered_by != self.order_of(ty, column)?;
+        if using.is_some()
+            || has_new_keys
+            || !column.keeps_values_as(ty)
+            || self.is_in_index_expression(old, column.id)
+        {
             alteration.values.insert(
                 column.id,
                 optimize_expr(value, self.context, &self.env().catalog)?,
@@ -51,6 +64,12 @@ impl Ddl<'_> {
         column.domain = declared.domain;
         (column.ty, column.storage, column.compression) = (ty, None, None);
         Ok(())
+    }
+
+    /// The collation that orders the values of a column if they have this type, unless bytes do.
+    fn order_of(&self, ty: Type, column: &Column) -> SqlResult<Option<Collation>> {
+        self.binder()
+            .key_collation(&Expr::null(ty), column.collation.as_deref())
     }
 
     /// Gives the sequence of an identity column the new type.
@@ -130,8 +149,8 @@ impl Ddl<'_> {
                 }
                 let ty = self.key_type(&table, key)?;
 
-                if let Some(name) = &key.collation {
-                    self.column_collation(Some(&QualifiedName::new(None, name)), ty)?;
+                if key.collation.is_some() {
+                    self.binder().require_collatable(ty)?;
                 }
                 key.operator_class = self.operator_class(method, key.operator_class.as_deref(), ty)?;
                 key.items =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_functions::{Accumulator, ExactSum};
+use meridian_sql_ir::collated::{KeyForms, forms_of};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::function::interruptibly;
 use meridian_sql_ir::function::{Descriptor, Implementation};
@@ -11,9 +12,8 @@ use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use super::padded;
 use crate::eval::passes;
-use crate::sort::{Order, Sorter, eval_keys, trimmed};
+use crate::sort::{Order, Sorter, eval_keys, normalized};
 use crate::spill::Spill;
 use crate::stream::Cursor;
 use crate::tables::{KeyTable, eval_into};
@@ -67,7 +67,7 @@ pub(super) struct Aggregator<'a> {
     sum: Option<ExactSum>,
     /// For DISTINCT: the arguments so far, each with the number of its group.
     pub(super) seen: KeyTable,
-    padded: Vec<usize>,
+    forms: KeyForms,
     /// Buffers for one row.
     args: Row,
     key: Row,
@@ -80,7 +80,7 @@ impl<'a> Aggregator<'a> {
             types: types(&call.args),
             sum: ExactSum::of(call.function.name, call.function.args),
             seen: KeyTable::new(),
-            padded: padded(&call.args),
+            forms: forms_of(&call.args),
             args: Row::new(),
             key: Row::new(),
         }
@@ -138,7 +138,7 @@ impl<'a> Aggregator<'a> {
             self.key.extend_from_slice(args);
             self.key
                 .push(Datum::Int8(i64::try_from(group).unwrap_or(i64::MAX)));
-            self.key = trimmed(std::mem::take(&mut self.key), &self.padded);
+            self.key = normalized(std::mem::take(&mut self.key), &self.forms);
             if !self.seen.insert(&self.key, held)? {
                 return Ok(());
             }

@@ -166,7 +166,7 @@ fn bounds(table: &Table, index: &Index, conditions: &Conditions) -> (Vec<KeyMatc
     for part in &index.columns {
         let position = table
             .position(part.column)
-            .filter(|at| !has_uneven_padding(table.columns[*at].ty));
+            .filter(|at| !has_uneven_padding(table.columns[*at].ty) && part.form.is_deterministic());
         let tests = || {
             let own = conditions
                 .tests
@@ -186,7 +186,7 @@ fn bounds(table: &Table, index: &Index, conditions: &Conditions) -> (Vec<KeyMatc
             continue;
         }
         let mut range = KeyRange::default();
-        for test in tests().filter(|_| !part.form.is_hashed) {
+        for test in tests().filter(|_| !part.form.is_hashed && part.form.collated.is_empty()) {
             let (end, value, is_included) = match test {
                 PartitionTest::From(value, is_included) => (&mut range.from, value, *is_included),
                 PartitionTest::To(value, is_included) => (&mut range.to, value, *is_included),

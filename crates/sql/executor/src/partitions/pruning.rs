@@ -159,6 +159,13 @@ fn compared(part: &KeyPart, own: &Expr, (key, test): &(Expr, PartitionTest), env
             .map_or(Some(Datum::Null), |value| value.eval(&[], env).ok())
     };
     let is_limit = matches!(test, PartitionTest::From(..) | PartitionTest::To(..));
+    if !part.key.form.is_deterministic() && test.value().is_some() {
+        // The value is a sort key, or an array of them, which bounds take in place of texts.
+        return part
+            .collated_text(key)
+            .filter(|text| is_same(text, own))
+            .and_then(|_| value());
+    }
     // A comparison of bytes, or under another collation, says nothing about such an order.
     if is_limit && part.ordered_by.is_some() {
         part.collated_text(key).filter(|text| is_same(text, own))?;

@@ -67,7 +67,12 @@ impl Access {
             best = Self {
                 index: position,
                 prefix: ids.len(),
-                is_exact: found == search.key.columns.len(),
+                is_exact: found == search.key.columns.len()
+                    && index
+                        .columns
+                        .iter()
+                        .take(ids.len())
+                        .all(|part| search.finds_only_in(part)),
             };
         }
         Ok(best)

@@ -1,5 +1,8 @@
 //! Several databases in one cluster.
 
+mod sql_ascii;
+mod templates;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -161,8 +164,8 @@ async fn the_locale_and_the_settings_of_a_database_apply_to_its_sessions() {
             SqlState::FEATURE_NOT_SUPPORTED,
         ),
         (
-            "CREATE DATABASE d TEMPLATE german",
-            SqlState::FEATURE_NOT_SUPPORTED,
+            "CREATE DATABASE d TEMPLATE german LOCALE 'C'",
+            SqlState::INVALID_PARAMETER_VALUE,
         ),
         ("CREATE DATABASE d TABLESPACE fast", SqlState::UNDEFINED_OBJECT),
         ("CREATE DATABASE d OWNER a OWNER b", SqlState::SYNTAX_ERROR),

@@ -1,6 +1,8 @@
 //! Tables that earlier versions have stored are read completely. The fixture of a format holds all
 //! keys and values of SQL, in hexadecimal. `WRITE_FORMAT=NAME` writes it, once for each format.
 
+mod collations;
+
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 

@@ -7,6 +7,7 @@ use super::load::touch_at;
 use super::{INFORMATION_SCHEMA, Object, PG_CATALOG, keys};
 use crate::acl::{Acl, DATABASE_OWNER, Granted, Privilege, Privileges, Protected};
 use crate::store::{Transaction, read_range};
+use meridian_sql_types::charset::Charset;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -53,6 +54,9 @@ pub struct Properties {
     /// The name of the collation that `"default"` stands for, unless it is the built-in one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collation: Option<String>,
+    /// Whether its encoding is SQL_ASCII instead of UTF8.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_sql_ascii: bool,
     /// IS_TEMPLATE
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_template: bool,
@@ -121,6 +125,14 @@ impl Database {
     pub fn collation(&self) -> Collation {
         let name = self.properties.collation.as_deref();
         name.and_then(Collation::named).unwrap_or(Collation::DEFAULT)
+    }
+
+    /// ENCODING
+    pub fn encoding(&self) -> Charset {
+        match self.properties.is_sql_ascii {
+            true => Charset::SQL_ASCII,
+            false => Charset::UTF8,
+        }
     }
 
     /// Whether only ASCII letters of such texts have a case.
@@ -248,9 +260,30 @@ impl Database {
 
     /// Creates this database, with the next number.
     pub async fn add(mut self, txn: &dyn Transaction) -> SqlResult<()> {
-        if Self::named(txn, &self.name, true).await?.is_some() {
-            return Err(exists(&self.name));
+        self.number = self.take_number(txn).await?;
+        self.put(txn).await
+    }
+
+    /// Creates this database, whose keys are stored already under its number.
+    pub async fn publish(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        self.require_free_name(txn).await?;
+        // Whoever must know all databases checks the counter.
+        if let Some(next) = txn.get(vec![keys::next_database()], true).await?.pop().flatten() {
+            txn.put(keys::next_database(), next).await?;
         }
+        self.put(txn).await
+    }
+
+    async fn require_free_name(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        match Self::named(txn, &self.name, true).await? {
+            Some(_) => Err(exists(&self.name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes the next number for this database, unless its name is taken.
+    pub async fn take_number(&self, txn: &dyn Transaction) -> SqlResult<u32> {
+        self.require_free_name(txn).await?;
         let counter = txn.get(vec![keys::next_database()], true).await?.pop().flatten();
         let number = match counter {
             None => {
@@ -267,16 +300,20 @@ impl Database {
         let next = number
             .checked_add(1)
             .ok_or_else(|| SqlError::over_limit("too many databases were created"))?;
-        self.number = number;
         txn.put(keys::next_database(), next.to_be_bytes().to_vec().into())
             .await?;
-        self.put(txn).await
+        Ok(number)
     }
 
     /// Removes a database with everything in it.
     pub async fn remove(&self, txn: &dyn Transaction) -> SqlResult<()> {
         txn.delete(keys::database(&self.name)).await?;
-        let start = keys::within_database(self.number);
+        Self::clear(txn, self.number).await
+    }
+
+    /// Deletes everything in the database with this number.
+    pub async fn clear(txn: &dyn Transaction, number: u32) -> SqlResult<()> {
+        let start = keys::within_database(number);
         let end = keys::prefix_end(&start);
         match txn.clear(start.into(), end).await? {
             true => Ok(()),

@@ -99,7 +99,7 @@ pub enum InvertedMethod {
 }
 
 /// A column of an index. Of its options, only `is_descending` and `form` change the entries:
-/// texts are in byte order, and NULL is the largest value.
+/// NULL is the largest value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct IndexColumn {
     /// The id of the table's column; 0 for an expression.

@@ -9,6 +9,7 @@
 //! PREFIX 'c' 0 0 (two bytes)              the layers: large transactions that are not folded yet
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
+//! PREFIX 'd' 0xffffffee 0 number          a database that is being copied: until when its copier may be silent
 //! PREFIX 'd' 0xfffffffb 0 node            the liveness lease of a SQL node
 //! PREFIX 'd' 0xfffffffc 0 database name   a subscription
 //! PREFIX 'd' 0xfffffffc 1 oid             the status and the claim of its worker
@@ -173,6 +174,42 @@ pub fn role_lock(role: &str) -> Bytes {
     [&within_database(u32::MAX - 1)[..], b"\0", role.as_bytes()]
         .concat()
         .into()
+}
+
+/// The mark of a database that is being copied from its template, and has no record yet.
+pub fn unfinished_copy(number: u32) -> Bytes {
+    [&unfinished_copies().0[..], &number.to_be_bytes()]
+        .concat()
+        .into()
+}
+
+/// The range of all such marks.
+pub fn unfinished_copies() -> (Bytes, Bytes) {
+    let with = |byte: u8| [&within_database(0xffff_ffee)[..], &[byte]].concat().into();
+    (with(0), with(1))
+}
+
+/// The ranges with all keys of a database that outlast its sessions, apart from those of tables.
+pub fn lasting() -> [(Bytes, Bytes); 4] {
+    let from = |kind: u8| Bytes::from(key(kind, &[]));
+    [
+        (from(b'c'), from(b'd')),
+        (from(b'e'), from(b'l')),
+        (from(b'm'), from(b't')),
+        (from(b'u'), prefix_end(PREFIX)),
+    ]
+}
+
+/// As [`table`], but also for the highest storage id.
+pub fn every_key_of(storage: u32) -> (Bytes, Bytes) {
+    let start = key(b't', &[storage]);
+    let end = prefix_end(&start);
+    (start.into(), end)
+}
+
+/// The object whose descriptor or sequence this key holds.
+pub fn object_of(key: &[u8]) -> Option<Oid> {
+    number(key, b'c').or_else(|| number(key, b's')).map(Oid)
 }
 
 /// The liveness lease of a SQL node.

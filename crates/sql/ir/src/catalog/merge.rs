@@ -80,6 +80,7 @@ enum Claim<'a> {
     Publication(&'a str),
     /// Of a relation or type in a schema. Tables and views are both.
     Name(Oid, &'a str),
+    Collation(Oid, &'a str),
     /// With the types of the inputs.
     Routine(Oid, &'a str, Vec<Oid>),
     Number(u32),
@@ -101,6 +102,7 @@ impl Claim<'_> {
             }
             Self::Schema(name) => Term::Schema(name.to_owned()),
             Self::Extension(name) => Term::Extension(name.to_owned()),
+            Self::Collation(schema, name) => Term::Collation(name.to_owned(), schema),
             Self::Routine(_, name, _) => Term::Routine(name.to_owned()),
             Self::Number(number) => Term::Number(number),
         };
@@ -126,6 +128,10 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
         let mut types = routine.input_types();
         types.extend(routine.as_cast().map(|_| routine.result));
         all.push(Claim::Routine(routine.schema, &routine.name, types));
+        return all;
+    }
+    if let Object::Collation(collation) = object {
+        all.push(Claim::Collation(collation.schema, &collation.name));
         return all;
     }
     all.push(Claim::Name(object.schema(), object.name()));

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
 use super::{
-    Column, FIRST_AHEAD, Policy, Publication, Routine, Sequence, Table, TypeDefinition, UserType, View,
+    Column, FIRST_AHEAD, Policy, Publication, Routine, Sequence, Table, TypeDefinition, UserCollation,
+    UserType, View,
 };
 use crate::acl::{Acl, DefaultGrant, Protected};
 use crate::privileges::built_in::BuiltInGrants;
@@ -30,6 +31,8 @@ pub enum Object {
     Enum(EnumType),
     /// A composite type, a domain or a range type.
     Type(UserType),
+    /// A collation.
+    Collation(UserCollation),
 }
 
 /// A schema.
@@ -147,6 +150,7 @@ macro_rules! field {
             Object::Sequence(found) => $($borrow)+ found.$field,
             Object::Enum(found) => $($borrow)+ found.$field,
             Object::Type(found) => $($borrow)+ found.$field,
+            Object::Collation(found) => $($borrow)+ found.$field,
         }
     };
 }
@@ -171,6 +175,7 @@ impl Object {
             Self::View(_) => "view",
             Self::Sequence(_) => "sequence",
             Self::Enum(_) | Self::Type(_) => "type",
+            Self::Collation(_) => "collation",
         }
     }
 
@@ -188,6 +193,7 @@ impl Object {
             Self::Sequence(found) => found.schema = schema,
             Self::Enum(found) => found.schema = schema,
             Self::Type(found) => found.schema = schema,
+            Self::Collation(found) => found.schema = schema,
             Self::Schema(_) => {}
         }
     }
@@ -243,7 +249,7 @@ impl Object {
                 all.extend(table.row_security.policies.iter().map(|policy| policy.oid.0));
                 all.extend(table.constraints().map(|(_, oid)| oid.0));
             }
-            Self::View(_) | Self::Routine(_) => {}
+            Self::View(_) | Self::Routine(_) | Self::Collation(_) => {}
             Self::Sequence(sequence) => all.extend(Some(sequence.generation).filter(|number| *number > 0)),
             Self::Enum(found) => all.push(found.array.0),
             Self::Type(found) => {
@@ -269,6 +275,7 @@ impl Object {
             Self::Sequence(found) => found.schema,
             Self::Enum(found) => found.schema,
             Self::Type(found) => found.schema,
+            Self::Collation(found) => found.schema,
         }
     }
 
@@ -282,7 +289,9 @@ impl Object {
         match self {
             Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns,
             Self::Type(found) => found.attributes(),
-            Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => &[],
+            Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) | Self::Collation(_) => {
+                &[]
+            }
         }
     }
 
@@ -299,7 +308,9 @@ impl Object {
                 TypeDefinition::Composite(found) => Some(&mut found.attributes),
                 TypeDefinition::Domain(_) | TypeDefinition::Range(_) => None,
             },
-            Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => None,
+            Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) | Self::Collation(_) => {
+                None
+            }
         }
     }
 

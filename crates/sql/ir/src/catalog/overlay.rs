@@ -167,7 +167,11 @@ fn gives_rows(object: &Object) -> bool {
     match object {
         Object::Table(_) | Object::View(_) => true,
         Object::Routine(routine) => routine.is_security_definer,
-        Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) | Object::Type(_) => false,
+        Object::Schema(_)
+        | Object::Sequence(_)
+        | Object::Enum(_)
+        | Object::Type(_)
+        | Object::Collation(_) => false,
     }
 }
 

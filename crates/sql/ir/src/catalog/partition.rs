@@ -15,7 +15,7 @@ mod bound;
 mod pruning;
 mod tree;
 
-use meridian_sql_functions::collation::SORT_KEY;
+use meridian_sql_functions::collation::{SORT_KEY, text_of};
 use meridian_sql_functions::hashes::partition_hash;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,8 @@ pub enum Strategy {
 pub struct KeyPart {
     /// What it is, and how its values are encoded.
     pub key: IndexColumn,
-    /// The collation that orders its ranges, unless their bytes do.
+    /// The collation that orders its ranges, unless their bytes do. A nondeterministic one counts
+    /// for every strategy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordered_by: Option<String>,
 }
@@ -85,7 +86,11 @@ impl KeyPart {
     /// Bytes that sort as the values do. None is a prefix of others.
     pub fn encode(&self, value: &Datum, context: &Context) -> SqlResult<Vec<u8>> {
         let mut bytes = Vec::new();
-        if let Some(name) = self.ordered_by.as_ref().filter(|_| !value.is_null()) {
+        if let Some(name) = self
+            .ordered_by
+            .as_ref()
+            .filter(|_| !value.is_null() && self.key.form.is_deterministic())
+        {
             let mut text = value.clone();
             self.key.form.unpad(&mut text);
             let sort_key = (SORT_KEY.call)(context, &[text, Datum::text(name.as_str())])?;
@@ -112,13 +117,16 @@ impl KeyPart {
     }
 
     /// The text that has this sort key, in which it follows the first zero byte. `None` if the
-    /// encoding would take its end for padding, and so give it another place in the order.
+    /// encoding would take its end for padding, and so give it another place in the order. Under
+    /// a nondeterministic collation, the key stands for all texts that have it.
     pub fn text_with_sort_key(&self, sort_key: &Datum) -> Option<Datum> {
         let Datum::Bytea(bytes) = sort_key else {
             return None;
         };
-        let zero = bytes.iter().position(|byte| *byte == 0)?;
-        let text = std::str::from_utf8(bytes.get(zero + 1..)?).ok()?;
+        if !self.key.form.is_deterministic() {
+            return Some(sort_key.clone());
+        }
+        let text = text_of(bytes)?;
         (self.key.form.unpadded.is_empty() || !text.ends_with(' ')).then(|| Datum::text(text))
     }
 }
@@ -128,7 +136,7 @@ impl PartitionKey {
     pub fn hash(&self, values: &[Datum]) -> u64 {
         let mut values = values.to_vec();
         for (part, value) in self.parts.iter().zip(&mut values) {
-            part.key.form.unpad(value);
+            part.key.form.normalize(value);
         }
         partition_hash(&values)
     }

@@ -9,7 +9,7 @@ impl Class {
         match object {
             Object::Table(_) | Object::View(_) => Self::Table,
             Object::Sequence(_) => Self::Sequence,
-            Object::Enum(_) | Object::Type(_) => Self::Type,
+            Object::Enum(_) | Object::Type(_) | Object::Collation(_) => Self::Type,
             Object::Schema(_) => Self::Schema,
             Object::Routine(_) => Self::Function,
         }

@@ -1,6 +1,7 @@
 //! The descriptor of a table.
 
 use meridian_sql_types::Oid;
+use meridian_sql_types::collation::Collation;
 use serde::{Deserialize, Serialize};
 
 use super::partition::{PartitionKey, PartitionOf};
@@ -236,9 +237,15 @@ impl Table {
     /// The position of the index that finds the row with these columns, as a foreign key needs
     /// it: unique, and over all rows.
     pub fn unique_over(&self, columns: &[u32]) -> Option<usize> {
-        self.indexes
-            .iter()
-            .position(|index| index.is_unique && index.is_over(columns))
+        // With COLLATE, an index may have another equality than its column.
+        let has_own_equality = |key: &super::IndexColumn| {
+            let own = || Collation::named(self.column(key.column)?.collation.as_ref()?);
+            key.collation.is_some()
+                && !(key.form.is_deterministic() && own().is_none_or(Collation::is_deterministic))
+        };
+        self.indexes.iter().position(|index| {
+            index.is_unique && index.is_over(columns) && !index.columns.iter().any(has_own_equality)
+        })
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) enum Term {
     /// A name in a schema. Its value is the type.
     Type(String, Oid),
     Routine(String),
+    /// A name in a schema.
+    Collation(String, Oid),
     /// A name in a schema. Its values are tables and domains.
     Constraint(String, Oid),
     /// Its value is the schema.
@@ -63,6 +65,7 @@ pub(super) enum Group {
     /// Composite types, domains and range types.
     Types,
     Domains,
+    Collations,
     /// Tables with an inverted index, whose operator classes may be those of extensions.
     Inverted,
     /// Enums to which the open transaction has added labels.
@@ -79,7 +82,9 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
     terms.extend(others.map(|role| Term::Role(role.to_owned())));
     let mut types = Vec::from_iter(object.used_types());
     let mut uses = Vec::from_iter(object.triggers().iter().flat_map(Trigger::named_objects));
+    uses.extend(object.used_collations());
     match object {
+        Object::Collation(_) => terms.extend([Term::Group(Group::Collations), Term::Collation(name, schema)]),
         Object::Schema(found) => {
             terms.extend([Term::Group(Group::Schemas), Term::Schema(name)]);
             terms.extend(found.extensions.iter().map(|it| Term::Extension(it.name.clone())));
@@ -215,7 +220,7 @@ impl Object {
                 all.extend(found.as_domain().and_then(|domain| domain.default.as_ref()));
                 all.extend(found.checks().iter().map(|check| &check.condition));
             }
-            Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => {}
+            Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) | Self::Collation(_) => {}
         }
         all
     }

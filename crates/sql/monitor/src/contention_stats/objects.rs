@@ -4,7 +4,6 @@ use bytes::Bytes;
 use meridian_sql_executor::{add_labels, shown};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_types::encoding::key::take;
 
 /// Longer keys are truncated, and so have no values to show.
 const MAX_KEY_BYTES: usize = 1_024;
@@ -101,7 +100,7 @@ pub fn key_values(table: &Table, key: &[u8], env: &Env) -> Option<String> {
     let (mut names, mut values) = (Vec::new(), Vec::new());
     for part in &index.columns {
         let column = table.column(part.column).filter(|column| !column.is_hidden)?;
-        let mut value = take(&mut rest, column.ty.oid, part.is_descending).ok()?;
+        let mut value = part.take(&mut rest, column.ty.oid)?;
         add_labels(&mut value, &env.catalog);
         names.push(column.name.as_str());
         values.push(shown(&value, column.ty, env));

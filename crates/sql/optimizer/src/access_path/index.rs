@@ -18,8 +18,14 @@ const MAX_COMBINATIONS: usize = 10_000;
 impl Planner<'_> {
     /// The last restriction of a key that passes a test. Those of a join come last.
     fn find(&self, key: &IndexKey, test: impl Fn(&Test) -> bool) -> Option<&Restriction> {
-        let mut own = self.restrictions.iter().filter(|found| key.is(&found.key));
-        own.rfind(|found| test(&found.test))
+        let is_own = |found: &&Restriction| match found.test {
+            Test::Null => key.is_value(&found.key),
+            _ => key.finds(&found.key),
+        };
+        self.restrictions
+            .iter()
+            .filter(is_own)
+            .rfind(|found| test(&found.test))
     }
 
     /// One row by its primary key. No statistics could suggest anything better.
@@ -111,11 +117,14 @@ impl Planner<'_> {
 
     /// The most selective restriction of each kind that narrows a key to a range.
     fn range(&self, key: &IndexKey) -> Vec<&Restriction> {
+        let is_own = |found: &Restriction| {
+            key.is(&found.key) || matches!(found.test, Test::NotNull) && key.is_value(&found.key)
+        };
         let tightest = |is_kind: &dyn Fn(&Test) -> bool| {
             let own = self
                 .restrictions
                 .iter()
-                .filter(|found| !key.is_hashed && key.is(&found.key) && is_kind(&found.test));
+                .filter(|found| !key.is_hashed && is_own(found) && is_kind(&found.test));
             let selectivity = |found: &Restriction| self.estimator.restricted(&[found]);
             // Of a row comparison and its first key, the former comes later.
             own.rev().min_by(|a, b| selectivity(a).total_cmp(&selectivity(b)))

@@ -2,8 +2,10 @@
 
 use std::cmp::Ordering;
 
+use meridian_sql_ir::collated::key_of;
 use meridian_sql_ir::statistics::ColumnStatistics;
 use meridian_sql_types::Datum;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::types::{numeric, order};
 
 use super::{DEFAULT_DISTINCT, DEFAULT_ROWS};
@@ -19,6 +21,8 @@ pub struct Distribution<'a> {
     pub(super) rows: f64,
     pub(super) distinct: f64,
     pub(super) nulls: f64,
+    /// The collation whose sort keys stand for the texts of the statistics.
+    collation: Option<Collation>,
 }
 
 impl Default for Distribution<'_> {
@@ -41,6 +45,25 @@ impl<'a> Distribution<'a> {
             rows,
             distinct: distinct.min(rows).max(1.0),
             nulls: if is_nullable { nulls } else { 0.0 },
+            collation: None,
+        }
+    }
+
+    /// That of the sort keys of its texts.
+    pub(super) fn of_sort_keys(self, collation: Collation) -> Self {
+        Self {
+            collation: Some(collation),
+            ..self
+        }
+    }
+
+    /// Compares a value of the statistics with another.
+    fn compare(&self, known: &Datum, value: &Datum) -> Ordering {
+        match (self.collation, known, value) {
+            (Some(collation), Datum::Text(text), Datum::Bytea(key)) => {
+                key_of(text, collation).as_slice().cmp(key)
+            }
+            _ => order::compare(known, value),
         }
     }
 
@@ -60,7 +83,7 @@ impl<'a> Distribution<'a> {
             return (1.0 - self.nulls) / self.distinct;
         };
         let mut common = self.common().iter();
-        match common.find(|(known, _)| order::compare(known, value).is_eq()) {
+        match common.find(|(known, _)| self.compare(known, value).is_eq()) {
             Some((_, fraction)) => *fraction,
             None if value.is_null() => 0.0,
             None => self.rest() / (self.distinct - count(self.common().len())).max(1.0),
@@ -78,10 +101,14 @@ impl<'a> Distribution<'a> {
     /// The selectivity of `<` or `<=` with a value. `None`: unknown.
     pub fn below(&self, value: &Datum, is_included: bool) -> Option<f64> {
         let histogram = &self.statistics?.histogram;
-        let is_below = |known: &Datum| match order::compare(known, value) {
+        let is_below = |known: &Datum| match self.compare(known, value) {
             Ordering::Equal => is_included,
             order => order.is_lt(),
         };
+        if self.collation.is_some() {
+            // The histogram is in byte order, so it serves only as a sample.
+            return self.passing(&mut |known| is_below(known));
+        }
         let next = histogram.partition_point(is_below);
         let bucket = next.checked_sub(1).and_then(|previous| histogram.get(previous));
         let share = match (bucket, histogram.get(next)) {

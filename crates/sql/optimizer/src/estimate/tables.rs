@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use meridian_sql_ir::catalog::{Column, Index, IndexColumn, Table};
+use meridian_sql_ir::collated::{keyed_text, sort_key};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::{ColumnId, Plan};
 use meridian_sql_ir::plan::has_uneven_padding;
 use meridian_sql_ir::statistics::TableStatistics;
 use meridian_sql_types::Oid;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::interrupt;
 
 use super::distribution::Distribution;
 use super::{DEFAULT_DISTINCT, DEFAULT_ROWS, Estimator};
+use crate::properties::hash_key;
 use crate::restriction::{is_same_key, unwidened};
 use crate::{fold, rewrite};
 
@@ -63,21 +66,60 @@ pub(crate) struct IndexKey {
     pub(crate) is_nullable: bool,
     /// Whether it serves only equality, and neither ranges nor an order.
     pub(crate) is_hashed: bool,
+    /// The collation whose sort key of `expr` it has.
+    pub(crate) collation: Option<Collation>,
 }
 
 impl IndexKey {
     pub(crate) fn of_column(id: ColumnId, column: &Column, part: &IndexColumn) -> Self {
+        let expr = (!has_uneven_padding(column.ty)).then(|| Expr::var(id, column.ty));
+        Self::new(expr, part, !column.not_null)
+    }
+
+    fn new(expr: Option<Expr>, part: &IndexColumn, is_nullable: bool) -> Self {
+        let collation = part.form.collated.first().map(|(_, collation)| *collation);
+        // No expression computes the keys of collated arrays and records.
         Self {
-            expr: (!has_uneven_padding(column.ty)).then(|| Expr::var(id, column.ty)),
+            expr: expr.filter(|expr| collation.is_none() || is_string(expr)),
             is_descending: part.is_descending,
-            is_nullable: !column.not_null,
+            is_nullable,
             is_hashed: part.form.is_hashed,
+            collation,
         }
     }
 
+    /// Whether its entries are in the order of this expression.
     pub(crate) fn is(&self, expr: &Expr) -> bool {
+        match self.collation {
+            Some(collation) => {
+                keyed_text(expr).is_some_and(|(text, own)| own == collation && self.is_value(text))
+            }
+            None => self.is_value(expr),
+        }
+    }
+
+    /// Whether two of its entries are equal just if this expression is.
+    pub(crate) fn finds(&self, expr: &Expr) -> bool {
+        self.is(expr) || self.collation.is_some_and(Collation::is_deterministic) && self.is_value(expr)
+    }
+
+    /// Whether it is made of this expression.
+    pub(crate) fn is_value(&self, expr: &Expr) -> bool {
         self.expr.as_ref().is_some_and(|key| is_same_key(key, expr))
     }
+
+    /// The expression in whose order its entries are.
+    pub(crate) fn ordered(&self) -> Option<Expr> {
+        let expr = self.expr.clone()?;
+        Some(match self.collation {
+            Some(collation) => sort_key(hash_key(expr), collation),
+            None => expr,
+        })
+    }
+}
+
+fn is_string(expr: &Expr) -> bool {
+    expr.ty.oid.is_collatable() && expr.ty.oid.element().is_none()
 }
 
 impl Tables {
@@ -184,6 +226,43 @@ impl Estimator<'_> {
         })
     }
 
+    /// Gives keys the order that they have in the partitions. Under a locale, an index from before
+    /// cluster version 21 is in byte order. If only some are, the key serves only equality.
+    fn follow_partitions(&self, table: &Table, index: &Index, keys: &mut [IndexKey]) {
+        let catalog = &self.env.catalog;
+        let may_have_locale = |part: &IndexColumn| {
+            let of_column = table
+                .column(part.column)
+                .is_some_and(|column| column.collation.is_some());
+            of_column
+                || part.collation.is_some()
+                || part.expression.is_some()
+                || !catalog.database.collation().is_bytewise()
+        };
+        for (at, (key, part)) in keys.iter_mut().zip(&index.columns).enumerate() {
+            if !key.expr.as_ref().is_some_and(is_string) || !may_have_locale(part) {
+                continue;
+            }
+            let mut collations = catalog.leaves(table).into_iter().filter_map(|leaf| {
+                let own = leaf
+                    .indexes
+                    .get(catalog.inherited_index(leaf, table.oid, index.oid)?)?;
+                Some(
+                    own.columns
+                        .get(at)?
+                        .form
+                        .collated
+                        .first()
+                        .map(|(_, collation)| *collation),
+                )
+            });
+            key.collation = collations.next().unwrap_or(key.collation);
+            if collations.any(|other| other != key.collation) {
+                (key.is_hashed, key.collation) = (true, None);
+            }
+        }
+    }
+
     fn index(
         &self,
         scan: &ScanInfo,
@@ -200,19 +279,18 @@ impl Estimator<'_> {
                 return IndexKey::of_column(*id, column, part);
             }
             let expr = rule.and_then(|(keys, _)| self.over_scan(scan, keys.get(at)?));
-            IndexKey {
-                expr: expr.filter(|key| key.ty.oid != Oid::BPCHAR),
-                is_descending: part.is_descending,
-                is_nullable: true,
-                is_hashed: part.form.is_hashed,
-            }
+            IndexKey::new(expr.filter(|key| key.ty.oid != Oid::BPCHAR), part, true)
         };
         let primary = scan.table.primary().filter(|_| position > 0);
         let rest = primary.into_iter().flat_map(|primary| &primary.columns);
+        let mut keys: Vec<IndexKey> = index.columns.iter().chain(rest).enumerate().map(key).collect();
+        if scan.table.is_partitioned() && position > 0 {
+            self.follow_partitions(&scan.table, index, &mut keys);
+        }
         Some(IndexInfo {
             position,
             id: index.id,
-            keys: index.columns.iter().chain(rest).enumerate().map(key).collect(),
+            keys,
             width: index.columns.len(),
             is_unique: index.is_unique,
             is_inverted: index.is_inverted(),
@@ -257,6 +335,9 @@ impl Estimator<'_> {
 
     /// The values of a table's column, or of an indexed expression.
     pub(super) fn distribution(&self, expr: &Expr) -> Option<Distribution<'_>> {
+        if let Some((text, collation)) = keyed_text(expr) {
+            return Some(self.distribution(text)?.of_sort_keys(collation));
+        }
         let Kind::Var(id) = unwidened(expr).kind else {
             return self.expression_distribution(expr);
         };
@@ -289,7 +370,7 @@ impl Estimator<'_> {
             .iter()
             .filter(|index| index.predicate.is_none());
         let statistics = whole.find_map(|index| {
-            let position = index.keys.iter().position(|key| key.is(expr))?;
+            let position = index.keys.iter().position(|key| key.is_value(expr))?;
             self.statistics(scan)?
                 .indexes
                 .get(&index.id)?

@@ -1,6 +1,8 @@
 //! Keeps the trailing spaces of `character` values out of sorting and duplicate elimination. The
 //! executor compares values without knowing their types.
 
+use meridian_sql_ir::catalog::Collated;
+use meridian_sql_ir::collated::{self, KeyForms};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{Plan, SortKey};
 use meridian_sql_ir::plan::has_uneven_padding;
@@ -35,12 +37,8 @@ fn trim(key: &mut Expr) {
     }
 }
 
-/// The columns that an operator which returns its keys has to trim itself.
-pub(super) fn positions(types: &[Type]) -> Vec<usize> {
-    types
-        .iter()
-        .enumerate()
-        .filter(|(_, ty)| has_uneven_padding(**ty))
-        .map(|(position, _)| position)
-        .collect()
+/// The columns that an operator which returns its keys has to normalize itself.
+pub(super) fn forms(types: &[Type], collated: Vec<Collated>) -> KeyForms {
+    let collated = collated.into_iter().chain(std::iter::repeat(Vec::new()));
+    collated::forms(types.iter().copied().zip(collated))
 }

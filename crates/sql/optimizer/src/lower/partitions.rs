@@ -95,7 +95,7 @@ impl Lowering<'_> {
         let keys = varying.map_while(|(at, key)| {
             let is_descending = key.is_descending != path.scan.is_reverse;
             Some(SortKey {
-                expr: key.expr.clone()?,
+                expr: key.ordered()?,
                 is_descending,
                 nulls_first: is_descending != (path.scan.moves_nulls && at == path.scan.prefix.len()),
             })

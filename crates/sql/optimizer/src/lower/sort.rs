@@ -1,5 +1,6 @@
 //! Lowers ORDER BY and LIMIT, and tells their inputs what they want.
 
+use meridian_sql_ir::collated::is_marked;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{Aggregate, ColumnId, Plan as Logical, free_columns};
@@ -88,7 +89,7 @@ impl Lowering<'_> {
                 .keys
                 .iter()
                 .find(|(id, _)| matches!(key.expr.kind, Kind::Var(known) if known == *id))?;
-            let is_plain = is_repeatable(expr) && expr.ty.oid != Oid::BPCHAR;
+            let is_plain = is_repeatable(expr) && expr.ty.oid != Oid::BPCHAR && !is_marked(expr);
             is_plain.then(|| SortKey {
                 expr: expr.clone(),
                 ..key.clone()

@@ -3,6 +3,7 @@
 //!
 //! Several calls become one subquery each, so an index must have the order of every one.
 
+use meridian_sql_ir::collated::{sort_key, text_with_key};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{
     Aggregate, AggregateCall, Limit, Plan, Relation, SortKey, Subquery, SubqueryKind, free_columns,
@@ -15,7 +16,7 @@ use super::indexes::continues_with;
 use super::nulls::{is_never_null, not_null_columns};
 use crate::estimate::IndexInfo;
 use crate::leakproof::may_bound;
-use crate::properties::{conjuncts_of, has_effects, has_subquery};
+use crate::properties::{conjuncts_of, has_effects, has_subquery, hash_key};
 use crate::pushdown;
 
 pub(super) fn use_indexes(plan: &mut Plan, rewriter: &Rewriter<'_>) {
@@ -74,8 +75,9 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
     let indexes = estimator.indexes(estimator.scan(ids)?);
     let orders = |index: &IndexInfo, arg: &Expr| {
         let mut predicate = conjuncts_of(index.predicate.as_ref()).into_iter();
-        continues_with(index, &fixed, &[arg])
-            && predicate.all(|part| conditions.contains(part) || *part == is_not_null(arg))
+        let (value, order) = value_and_order(arg);
+        continues_with(index, &fixed, &[&order])
+            && predicate.all(|part| conditions.contains(part) || *part == is_not_null(value))
     };
     calls
         .iter()
@@ -100,6 +102,14 @@ fn below_filters(mut plan: &Plan) -> (&Plan, Vec<&Expr>, &[Expr]) {
     }
 }
 
+/// The value whose extreme an argument asks for, and what orders that.
+fn value_and_order(arg: &Expr) -> (&Expr, Expr) {
+    match text_with_key(arg) {
+        Some((text, collation)) => (text, sort_key(hash_key(text.clone()), collation)),
+        None => (arg, arg.clone()),
+    }
+}
+
 fn is_not_null(value: &Expr) -> Expr {
     not(Expr::new(Kind::IsNull(Box::new(value.clone())), Oid::BOOL))
 }
@@ -110,8 +120,9 @@ fn first_row(input: &Plan, arg: &Expr, is_descending: bool) -> Plan {
         Plan::Filter(scan, condition) => (*scan, condition.conjuncts()),
         scan => (scan, Vec::new()),
     };
-    if !is_never_null(arg, &not_null_columns(input)) {
-        conditions.push(is_not_null(arg));
+    let (value, order) = value_and_order(arg);
+    if !is_never_null(value, &not_null_columns(input)) {
+        conditions.push(is_not_null(value));
     }
     let is_secured = matches!(scan, Plan::Barrier(_));
     let mut rows = scan.filter(Expr::all(conditions));
@@ -120,7 +131,7 @@ fn first_row(input: &Plan, arg: &Expr, is_descending: bool) -> Plan {
         pushdown::predicates(&mut rows, true);
     }
     let key = SortKey {
-        expr: arg.clone(),
+        expr: order,
         is_descending,
         nulls_first: is_descending,
     };

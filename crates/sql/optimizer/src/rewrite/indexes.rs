@@ -44,7 +44,7 @@ fn fixed_operands(condition: &Expr) -> impl Iterator<Item = &Expr> {
 
 /// Whether one of `wanted` is a key of an index, with only `fixed` ones before it.
 pub(super) fn continues_with(index: &IndexInfo, fixed: &[&Expr], wanted: &[&Expr]) -> bool {
-    let is_among = |key: &IndexKey, exprs: &[&Expr]| exprs.iter().any(|expr| key.is(expr));
+    let is_among = |key: &IndexKey, exprs: &[&Expr]| exprs.iter().any(|expr| key.finds(expr));
     let mut own = index.keys.iter().take(index.width);
     own.find(|key| is_among(key, wanted) || !is_among(key, fixed))
         .is_some_and(|key| is_among(key, wanted))

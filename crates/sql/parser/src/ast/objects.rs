@@ -12,6 +12,7 @@ pub enum ObjectKind {
     Sequence,
     Type,
     Domain,
+    Collation,
     Schema,
     Database,
     Extension,
@@ -28,6 +29,7 @@ impl ObjectKind {
             Self::Sequence => "sequence",
             Self::Type => "type",
             Self::Domain => "domain",
+            Self::Collation => "collation",
             Self::Schema => "schema",
             Self::Database => "database",
             Self::Extension => "extension",
@@ -89,6 +91,16 @@ pub enum SequenceOption {
     SequenceName(QualifiedName),
     /// `LOGGED` or `UNLOGGED`, only for identity columns.
     Logged(bool),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct CreateCollation {
+    pub name: QualifiedName,
+    pub if_not_exists: bool,
+    /// `FROM name`, or the option `from`.
+    pub from: Option<QualifiedName>,
+    /// The other options.
+    pub options: Vec<Parameter>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

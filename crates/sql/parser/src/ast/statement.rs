@@ -79,6 +79,8 @@ pub enum Ddl {
     },
     CreateSequence(CreateSequence),
     CreateEnum(CreateEnum),
+    CreateCollation(CreateCollation),
+    RefreshCollationVersion(QualifiedName),
     CreateSchema(CreateSchema),
     CreateExtension(CreateExtension),
     Routine(RoutineStatement),

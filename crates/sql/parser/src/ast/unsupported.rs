@@ -24,11 +24,7 @@ impl Unsupported {
             _ => state::UNDEFINED_OBJECT,
         };
         if self.tag.starts_with("CREATE") {
-            let error = SqlError::unsupported(format!("the {kind} {name}"));
-            return Err(match *kind {
-                "collation" => error.hint("Use one of those in pg_collation."),
-                _ => error,
-            });
+            return Err(SqlError::unsupported(format!("the {kind} {name}")));
         }
         let message = match table {
             Some(table) if *kind == "rule" => format!("rule {name} for relation \"{table}\" does not exist"),

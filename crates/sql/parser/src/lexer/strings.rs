@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use meridian_sql_types::charset::raw;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -191,6 +192,7 @@ impl<'a> Lexer<'a> {
                         self.error_at(start, state::INVALID_ESCAPE_SEQUENCE, "invalid Unicode escape");
                     return Err(error.hint("Write \\uXXXX or \\UXXXXXXXX."));
                 }
+                self.check_code_point(code)?;
                 return value
                     .push_code_point(code)
                     .map_err(|what| self.error_since(start, what));
@@ -202,8 +204,21 @@ impl<'a> Lexer<'a> {
             }
             other => other,
         };
-        value.bytes.push(byte);
+        if self.options.is_sql_ascii && letter.is_ascii() {
+            value
+                .bytes
+                .extend(raw::character(byte).encode_utf8(&mut [0; 4]).bytes());
+        } else {
+            value.bytes.push(byte);
+        }
         Ok(())
+    }
+
+    fn check_code_point(&self, code: u32) -> SqlResult<()> {
+        match self.options.is_sql_ascii {
+            true => raw::require_ascii(code),
+            false => Ok(()),
+        }
     }
 
     fn take_digits(&mut self, radix: u32, limit: usize) -> u32 {
@@ -312,6 +327,7 @@ impl<'a> Lexer<'a> {
             if found < length {
                 return Err(error("invalid Unicode escape").hint("Write \\XXXX or \\+XXXXXX."));
             }
+            self.check_code_point(code)?;
             value.push_code_point(code).map_err(error)?;
             rest = tail.get(length..).unwrap_or_default();
         }

@@ -81,6 +81,34 @@ impl Parser<'_> {
         Ok(about("CREATE TYPE", "base type", name.dotted()))
     }
 
+    pub(super) fn create_collation(&mut self) -> SqlResult<Ddl> {
+        self.expect("collation")?;
+        let mut create = CreateCollation {
+            if_not_exists: self.eat_phrase("if not exists"),
+            name: self.qualified_name()?,
+            from: self.after("from", Self::qualified_name)?,
+            options: Vec::new(),
+        };
+        if create.from.is_none() {
+            self.expect("(")?;
+            loop {
+                let location = self.location();
+                if self.eat("from") {
+                    self.expect("=")?;
+                    let is_repeated = create.from.replace(self.qualified_name()?).is_some();
+                    self.refuse_repeated(is_repeated, location)?;
+                } else {
+                    create.options.push(self.storage_parameter()?);
+                }
+                if !self.eat(",") {
+                    break;
+                }
+            }
+            self.expect(")")?;
+        }
+        Ok(Ddl::CreateCollation(create))
+    }
+
     pub(super) fn create_schema(&mut self) -> SqlResult<Ddl> {
         self.expect("schema")?;
         let if_not_exists = self.eat_phrase("if not exists");
@@ -152,6 +180,7 @@ impl Parser<'_> {
             Sequence,
             Type,
             Domain,
+            Collation,
             Schema,
             Database,
             Extension,
@@ -228,6 +257,10 @@ impl Parser<'_> {
                 if_exists: false,
                 action,
             })));
+        }
+        if kind == ObjectKind::Collation {
+            self.expect("refresh version")?;
+            return Ok(ddl(Ddl::RefreshCollationVersion(name)));
         }
         if kind == ObjectKind::Domain {
             return self.alter_domain(name);

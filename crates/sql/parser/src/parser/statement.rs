@@ -116,6 +116,7 @@ impl Parser<'_> {
             "index" | "unique" => self.create_index().map(ddl),
             "type" => self.create_type(),
             "domain" => self.create_domain(),
+            "collation" => self.create_collation().map(ddl),
             "schema" => self.create_schema().map(ddl),
             "extension" => self.create_extension().map(ddl),
             "database" => self.create_database(),

@@ -24,7 +24,6 @@ enum Naming {
 /// Longer phrases come before their beginnings.
 const KINDS: &[(&str, Naming)] = &[
     ("access method", Naming::Plain),
-    ("collation", Naming::Qualified),
     ("conversion", Naming::Qualified),
     ("event trigger", Naming::Plain),
     ("foreign data wrapper", Naming::Plain),

@@ -97,14 +97,14 @@ fn statements_of_missing_features_name_their_objects() {
             create type address (input = i, output = o);
             drop rule if exists x on t;
             create rule r as on delete to t do (select 1; select 2);
-            comment on collation \"E mail\" is 'x'; drop foreign table s.v;
+            comment on conversion \"E mail\" is 'x'; drop foreign table s.v;
             create type mood as enum ('sad')";
     let expected = [
         "a window function of a user is not supported",
         "the base type \"address\" is not supported",
         "DROP RULE: rule \"x\" for relation \"t\" does not exist, skipping",
         "the rule \"r\" is not supported",
-        "collation \"E mail\" does not exist",
+        "conversion \"E mail\" does not exist",
         "foreign table \"s.v\" does not exist",
         "another statement",
     ];

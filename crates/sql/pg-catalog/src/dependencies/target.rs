@@ -18,6 +18,7 @@ const PG_REWRITE: Oid = Oid(2618);
 const PG_TRIGGER: Oid = Oid(2620);
 const PG_EXTENSION: Oid = Oid(3079);
 const PG_POLICY: Oid = Oid(3256);
+const PG_COLLATION: Oid = Oid(3456);
 /// The distance between the OIDs of the parts of two objects.
 const PARTS: u32 = 2_048;
 /// How many such distances the highest `attnum` spans.
@@ -26,7 +27,7 @@ const MAX_CARRY: u32 = i16::MAX as u32 / PARTS;
 /// Something that can be dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
-    /// A schema, table, view, sequence, type or routine.
+    /// A schema, table, view, sequence, type, collation or routine.
     Object(Oid),
     /// A relation, and the id of its column.
     Column(Oid, u32),
@@ -117,6 +118,7 @@ impl Target {
                 Some(Object::Routine(found)) if found.as_operator().is_some() => (PG_OPERATOR, oid, 0),
                 Some(Object::Routine(found)) if found.as_cast().is_some() => (PG_CAST, oid, 0),
                 Some(Object::Routine(_)) => (PG_PROC, oid, 0),
+                Some(Object::Collation(_)) => (PG_COLLATION, oid, 0),
                 Some(Object::Enum(_)) => (PG_TYPE, oid, 0),
                 Some(Object::Type(found)) => (PG_TYPE, found.ty(), 0),
                 _ => (PG_CLASS, oid, 0),
@@ -180,6 +182,9 @@ impl Target {
                 }
                 Some(Object::Routine(routine)) => {
                     format!("function {}", routines::signature_text(env, routine))
+                }
+                Some(Object::Collation(found)) => {
+                    format!("collation {}", crate::collations::shown(env, found.rules))
                 }
                 Some(Object::Enum(_)) => format!("type {}", names::type_name(env, oid)),
                 Some(Object::Type(found)) => format!("type {}", names::type_name(env, found.ty())),

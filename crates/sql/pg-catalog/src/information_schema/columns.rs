@@ -11,6 +11,7 @@ use super::{FOR_COLUMNS, NONE, Needed, is_shown_for, shown_relations};
 use crate::arguments::{int_at, oid_at};
 use crate::attributes::{columns_of, expression_of};
 use crate::classes::Entry;
+use crate::collations::names_of;
 use crate::constraints::columns_read;
 use crate::declare::{NO_OID, NULL, relation};
 use crate::expressions;
@@ -41,8 +42,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         character_set_schema: name = NULL,
         character_set_name: name = NULL,
         collation_catalog: name = column.collation.as_ref().map(|_| &env.context.database),
-        collation_schema: name = column.collation.as_ref().map(|_| "pg_catalog"),
-        collation_name: name = column.collation.as_ref(),
+        collation_schema: name = names_of(env, column.collation.as_ref()).map(|(schema, _)| schema),
+        collation_name: name = names_of(env, column.collation.as_ref()).map(|(_, name)| name),
         domain_catalog: name = domain(env, &column).map(|_| &env.context.database),
         domain_schema: name = domain(env, &column).and_then(|_| type_schema(env, column.declared().oid)),
         domain_name: name = domain(env, &column).and_then(|_| type_name(env, column.declared().oid)),
@@ -82,8 +83,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         character_set_schema: name = NULL,
         character_set_name: name = NULL,
         collation_catalog: name = column.collation.as_ref().map(|_| &env.context.database),
-        collation_schema: name = column.collation.as_ref().map(|_| "pg_catalog"),
-        collation_name: name = column.collation.as_ref(),
+        collation_schema: name = names_of(env, column.collation.as_ref()).map(|(schema, _)| schema),
+        collation_name: name = names_of(env, column.collation.as_ref()).map(|(_, name)| name),
         numeric_precision: int4 = NULL,
         numeric_precision_radix: int4 = NULL,
         numeric_scale: int4 = NULL,

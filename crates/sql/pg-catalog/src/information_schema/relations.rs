@@ -102,33 +102,33 @@ pub(crate) static RELATIONS: &[Relation] = &[
     },
     relation! {
         INFORMATION_SCHEMA.collations = 13265;
-        |env| for collation in Collation::all();
+        |env| for collation in crate::collations::all(&env.catalog);
         collation_catalog: name = &env.context.database,
-        collation_schema: name = "pg_catalog",
-        collation_name: name = collation.name(),
+        collation_schema: name = env.catalog.schema_name(env.catalog.collation_name(collation).0),
+        collation_name: name = env.catalog.collation_name(collation).1,
         pad_attribute: varchar = "NO PAD",
     },
     relation! {
         INFORMATION_SCHEMA.collation_character_set_applicability = 13270;
-        |env| for collation in Collation::all();
+        |env| for collation in crate::collations::all(&env.catalog);
         collation_catalog: name = &env.context.database,
-        collation_schema: name = "pg_catalog",
-        collation_name: name = collation.name(),
+        collation_schema: name = env.catalog.schema_name(env.catalog.collation_name(collation).0),
+        collation_name: name = env.catalog.collation_name(collation).1,
         character_set_catalog: name = NULL,
         character_set_schema: name = NULL,
-        character_set_name: name = "UTF8",
+        character_set_name: name = env.catalog.database.encoding().name(),
     },
     relation! {
         INFORMATION_SCHEMA.character_sets = 13250;
-        |env| for collation in [Collation::named(env.context.settings.text("lc_collate"))];
+        |env| for collation in [Collation::built_in(env.context.settings.text("lc_collate"))];
         character_set_catalog: name = NULL,
         character_set_schema: name = NULL,
-        character_set_name: name = "UTF8",
+        character_set_name: name = env.catalog.database.encoding().name(),
         character_repertoire: name = "UCS",
-        form_of_use: name = "UTF8",
+        form_of_use: name = env.catalog.database.encoding().name(),
         default_collate_catalog: name = &env.context.database,
         default_collate_schema: name = collation.map(|_| "pg_catalog"),
-        default_collate_name: name = collation.map(Collation::name),
+        default_collate_name: name = collation.map(Collation::base_name),
     },
 ];
 

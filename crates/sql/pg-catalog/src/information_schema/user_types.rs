@@ -6,6 +6,7 @@ use meridian_sql_ir::system::Relation;
 
 use super::columns::{self, data_type, type_name, type_schema};
 use super::{ANY, FOR_COLUMNS, NONE, Needed, is_shown};
+use crate::collations::names_of;
 use crate::declare::{NULL, relation};
 use crate::domains::shown_default;
 use crate::keys;
@@ -24,8 +25,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         character_set_schema: name = NULL,
         character_set_name: name = NULL,
         collation_catalog: name = domain.collation.as_ref().map(|_| &env.context.database),
-        collation_schema: name = domain.collation.as_ref().map(|_| "pg_catalog"),
-        collation_name: name = domain.collation.as_ref(),
+        collation_schema: name = names_of(env, domain.collation.as_ref()).map(|(schema, _)| schema),
+        collation_name: name = names_of(env, domain.collation.as_ref()).map(|(_, name)| name),
         numeric_precision: int4 = columns::numeric_precision(domain.over),
         numeric_precision_radix: int4 = columns::numeric_precision_radix(domain.over),
         numeric_scale: int4 = columns::numeric_scale(domain.over),
@@ -98,8 +99,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         character_set_schema: name = NULL,
         character_set_name: name = NULL,
         collation_catalog: name = column.collation.as_ref().map(|_| &env.context.database),
-        collation_schema: name = column.collation.as_ref().map(|_| "pg_catalog"),
-        collation_name: name = column.collation.as_ref(),
+        collation_schema: name = names_of(env, column.collation.as_ref()).map(|(schema, _)| schema),
+        collation_name: name = names_of(env, column.collation.as_ref()).map(|(_, name)| name),
         numeric_precision: int4 = columns::numeric_precision(column.ty),
         numeric_precision_radix: int4 = columns::numeric_precision_radix(column.ty),
         numeric_scale: int4 = columns::numeric_scale(column.ty),

@@ -255,7 +255,7 @@ impl Part<'_> {
         }
         let is_usual = collation_of(&self.column) == default_collation(self.column.ty.oid);
         let collation = self.column.collation.as_ref().filter(|_| !is_usual);
-        text.extend(collation.map(|name| format!(" COLLATE {}", names::quoted(self.env, name))));
+        text.extend(crate::collations::clause(self.env, collation));
         text
     }
 

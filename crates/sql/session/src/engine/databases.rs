@@ -3,14 +3,16 @@
 //! Each has an engine of its own, whose store prefixes all keys with the number of the database. So
 //! no engine needs to know of the others, and the first database has the keys that it always had.
 
+mod copy;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use meridian_sql_ddl::{check_template, new_database, require_createdb};
+use meridian_sql_ddl::{new_database, require_createdb};
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::{Catalog, Database, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Protected, require_member};
 use meridian_sql_ir::store::{Attempts, Begin, Transaction};
 use meridian_sql_parser::ast;
@@ -37,15 +39,36 @@ const TEMPLATE: &str = "template1";
 /// The engines of the databases that this process uses.
 pub struct Engines {
     pub(super) first: Arc<Engine>,
-    others: Mutex<BTreeMap<u32, Arc<Engine>>>,
+    others: Arc<Others>,
 }
+
+type Others = Mutex<BTreeMap<u32, Arc<Engine>>>;
+
+/// How an engine reaches the [`Engines`] to which it belongs.
+#[derive(Default)]
+pub(super) struct Siblings(Weak<Engine>, Weak<Others>);
 
 impl Engines {
     /// The engines beside that of the first database.
     pub fn new(first: Arc<Engine>) -> Self {
-        Self {
+        let engines = Self {
             first,
-            others: Mutex::default(),
+            others: Arc::default(),
+        };
+        engines.adopt(&engines.first);
+        engines
+    }
+
+    fn adopt(&self, engine: &Engine) {
+        *engine.siblings.lock() = Siblings(Arc::downgrade(&self.first), Arc::downgrade(&self.others));
+    }
+
+    /// Those to which an engine belongs. One that belongs to none is a first one.
+    fn around(engine: &Arc<Engine>) -> Self {
+        let siblings = engine.siblings.lock();
+        Self {
+            first: siblings.0.upgrade().unwrap_or_else(|| engine.clone()),
+            others: siblings.1.upgrade().unwrap_or_default(),
         }
     }
 
@@ -145,6 +168,7 @@ impl Engines {
                 directory,
                 self.first.budget.clone(),
             );
+            self.adopt(&engine);
             engine.learn(&Arc::new(Catalog::unread(database.clone())));
             self.jobs().databases_changed.notify_one();
             engine
@@ -155,8 +179,8 @@ impl Engines {
 
 /// A change of the databases.
 enum Change<'a> {
-    /// With the name of its template.
-    Create(&'a Database, Option<&'a str>),
+    /// An empty one.
+    Create(&'a Database),
     Drop {
         name: &'a str,
         if_exists: bool,
@@ -168,9 +192,12 @@ impl Change<'_> {
     /// Returns whether there was something to change.
     async fn apply(&self, txn: &dyn Transaction) -> SqlResult<bool> {
         let (name, if_exists, context) = match *self {
-            Self::Create(database, template) => {
-                check_template(txn, template).await?;
-                return database.clone().add(txn).await.map(|()| true);
+            Self::Create(database) => {
+                database.clone().add(txn).await?;
+                if database.properties.is_sql_ascii {
+                    Feature::DatabaseOptions.require(txn, "a database in SQL_ASCII")?;
+                }
+                return Ok(true);
             }
             Self::Drop {
                 name,
@@ -218,12 +245,12 @@ impl EngineSession {
         require_createdb(&context, "create database")?;
         let (database, template) = new_database(create, &context)?;
         require_member(&context, &database.owner)?;
+        if let Some(template) = template {
+            let engines = Engines::around(&engine);
+            return Box::pin(engines.copy_database(&template, database, &context, statement)).await;
+        }
         engine
-            .change_databases(
-                Change::Create(&database, template.as_deref()),
-                &context,
-                statement,
-            )
+            .change_databases(Change::Create(&database), &context, statement)
             .await
             .map(drop)
     }

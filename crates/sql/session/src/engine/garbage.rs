@@ -31,6 +31,7 @@ impl Engine {
             let mut result = self.transactions.end_leases().await;
             result = result.and(self.drop_ended().await);
             result = result.and(self.trim_outbox().await);
+            result = result.and(self.drop_abandoned_copies().await);
             for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
                 result = result.and(self.collect_marked(marks).await);
             }
@@ -120,7 +121,7 @@ impl Engine {
     }
 
     /// Whether this time has passed. If not, the job runs again then.
-    fn is_due(&self, time: i64) -> bool {
+    pub(super) fn is_due(&self, time: i64) -> bool {
         let left = time.saturating_sub((self.clock)());
         if left >= 0 {
             self.jobs.garbage.wake_in(left.saturating_add(1));

@@ -123,6 +123,7 @@ impl Engines {
         let mut wanted = Vec::new();
         let mut ranges = vec![
             (keys::liveness_leases(), &*self.first.jobs.garbage),
+            (keys::unfinished_copies(), &*self.first.jobs.garbage),
             (keys::subscriptions(None), subscriptions),
             (keys::subscription_positions(), subscriptions),
         ];

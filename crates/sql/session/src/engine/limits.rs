@@ -141,6 +141,7 @@ fn check_ddl(ddl: &Ddl) -> SqlResult<()> {
         Ddl::CreateMaterializedView(_) => Err(refused("materialized views")),
         Ddl::CreateExtension(_) => Err(refused("extensions")),
         Ddl::Publication(_) => Err(refused("publications")),
+        Ddl::CreateCollation(_) => Err(refused("CREATE COLLATION")),
         Ddl::CreateEnum(_) => Err(refused("CREATE TYPE")),
         Ddl::Type(statement) if statement.command() == "CREATE TYPE" => Err(refused("CREATE TYPE")),
         Ddl::Drop(drop) if drop.kind == ast::ObjectKind::Type => Err(refused("DROP TYPE")),

@@ -6,8 +6,7 @@ use meridian_sql_parser::{Options, Reservation, ast, count_tokens, parse_reserve
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Budget, Memory};
 use meridian_sql_types::session::{Notice, Reparse, Statement};
-use meridian_sql_types::settings::Settings;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::Engine;
 use crate::syntax;
@@ -32,16 +31,17 @@ impl Engine {
     pub(super) fn parse(
         &self,
         text: &str,
-        settings: &Settings,
-        budget: &Arc<Budget>,
+        context: &Context,
         notices: &mut Vec<Notice>,
     ) -> SqlResult<Vec<Arc<Statement>>> {
+        let settings = &context.settings;
         let options = Options {
             standard_conforming_strings: settings.is_on("standard_conforming_strings"),
             backslash_quote: settings.text("backslash_quote") != "off",
             escape_string_warning: settings.is_on("escape_string_warning"),
+            is_sql_ascii: context.client_encoding.is_unconverted(),
         };
-        self.parser(options, budget).parse(text, notices)
+        self.parser(options, &context.memory).parse(text, notices)
     }
 
     pub(super) fn parser(&self, options: Options, budget: &Arc<Budget>) -> CountingParser {

@@ -406,6 +406,8 @@ pub(super) fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::DropTrigger { .. } => "DROP TRIGGER",
         ast::Ddl::CreateSequence(_) => "CREATE SEQUENCE",
         ast::Ddl::CreateEnum(_) => "CREATE TYPE",
+        ast::Ddl::CreateCollation(_) => "CREATE COLLATION",
+        ast::Ddl::RefreshCollationVersion(_) => "ALTER COLLATION",
         ast::Ddl::CreateSchema(_) => "CREATE SCHEMA",
         ast::Ddl::CreateExtension(_) => "CREATE EXTENSION",
         ast::Ddl::AlterSequence(_) => "ALTER SEQUENCE",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
+use meridian_sql_types::charset::Charset;
 use meridian_sql_types::context::Clock;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
@@ -80,6 +81,13 @@ pub(super) fn initial_context(
     };
     if let Some(fill) = engine.options.random_bytes {
         context.random = random::Random::new(context.session_id, fill);
+    }
+    // The engine's own sessions get another `database`, but evaluate the same expressions.
+    if engine.known_catalog().database.properties.is_sql_ascii {
+        let name = Charset::SQL_ASCII.name();
+        context.client_encoding = Charset::SQL_ASCII.unconverted_if(true);
+        context.settings.publish("client_encoding", name);
+        context.settings.publish("server_encoding", name);
     }
     let mut sources = BTreeMap::new();
     let mut set = |context: &mut Context, source: Source, (name, value): &Assignment| -> SqlResult<()> {

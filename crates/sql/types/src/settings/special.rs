@@ -64,7 +64,10 @@ pub(super) fn apply(context: &mut Context, name: &str, value: &str) -> SqlResult
     match name {
         "array_nulls" => context.array_nulls = value == "on",
         "bytea_output" => context.bytea_escape = value == "escape",
-        "client_encoding" => context.client_encoding = Charset::named(value).unwrap_or_default(),
+        "client_encoding" => {
+            let charset = Charset::named(value).unwrap_or_default();
+            context.client_encoding = charset.unconverted_if(context.client_encoding.is_unconverted());
+        }
         "datestyle" => context.date_style = context.date_style.changed(value)?,
         "extra_float_digits" => context.extra_float_digits = value.parse().unwrap_or(1),
         "intervalstyle" => context.interval_style = IntervalStyle::named(value).unwrap_or_default(),

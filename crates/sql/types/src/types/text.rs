@@ -35,6 +35,9 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
         Oid::FLOAT4 => Datum::Float4(float::parse_f32(text)?),
         Oid::FLOAT8 => Datum::Float8(float::parse_f64(text)?),
         Oid::NUMERIC => Datum::Numeric(numeric::parse(text, ty.modifier)?),
+        Oid::BYTEA if context.client_encoding.is_unconverted() && !text.starts_with("\\x") => {
+            Datum::Bytea(bytes::parse_escaped(&crate::charset::raw::bytes(text))?.into())
+        }
         Oid::BYTEA => Datum::Bytea(bytes::parse_bytea(text)?.into()),
         Oid::UUID => Datum::Uuid(bytes::parse_uuid(text)?),
         Oid::INET | Oid::CIDR => Datum::Inet(inet::parse(text, ty.oid)?),

@@ -104,15 +104,26 @@ impl Ddl<'_> {
             .as_ref()
             .is_some_and(|name| name.ends_with("_pattern_ops"));
         let collation = self.binder().key_collation(&value, own)?;
-        let collation = collation.filter(|_| strategy == Strategy::Range && !is_bytewise);
+        let mut collation =
+            collation.filter(|found| strategy == Strategy::Range && !is_bytewise && found.is_deterministic());
+        key.form.collated = self.binder().key_collations(table, &key, &value)?;
+        key.form.collated.retain(|(_, found)| !found.is_deterministic());
+        if let Some((_, found)) = key.form.collated.first() {
+            if is_bytewise || !value.ty.oid.is_collatable() || value.ty.oid.element().is_some() {
+                return Err(SqlError::unsupported(
+                    "this partition key with a nondeterministic collation",
+                ));
+            }
+            collation = Some(*found);
+        }
         Ok(KeyPart {
-            ordered_by: collation.map(|collation| collation.name().to_owned()),
+            ordered_by: collation.map(|collation| collation.name().into_owned()),
             key,
         })
     }
 
     /// A part of a partition key, over the row of its table.
-    pub(super) fn key_value(&self, table: &Table, key: &IndexColumn) -> SqlResult<Expr> {
+    pub(in crate::table) fn key_value(&self, table: &Table, key: &IndexColumn) -> SqlResult<Expr> {
         match (&key.expression, table.position(key.column)) {
             (Some(text), _) => self.binder().stored_expression(text, table),
             (None, Some(position)) => Ok(Expr::column(position, table.columns[position].ty)),

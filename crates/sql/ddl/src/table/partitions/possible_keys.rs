@@ -163,12 +163,13 @@ impl Reader<'_> {
     /// [`Self::cells`] for `key operator value`. An order counts only if it is that of the bounds.
     fn comparison(&self, key: &Expr, operator: Comparison, value: &Expr, wanted: bool) -> Option<Vec<Cell>> {
         self.parts.iter().enumerate().find_map(|(at, (part, own))| {
-            let value = if operator.is_ordering() && part.ordered_by.is_some() {
-                part.collated_text(key).filter(|text| is_part(text, own))?;
-                part.text_with_sort_key(&self.constant(value)?)?
-            } else {
-                self.constant(is_part(key, own).then_some(value)?)?
-            };
+            let value =
+                if !part.key.form.is_deterministic() || operator.is_ordering() && part.ordered_by.is_some() {
+                    part.collated_text(key).filter(|text| is_part(text, own))?;
+                    part.text_with_sort_key(&self.constant(value)?)?
+                } else {
+                    self.constant(is_part(key, own).then_some(value)?)?
+                };
             self.compared(at, operator, &value, wanted)
         })
     }

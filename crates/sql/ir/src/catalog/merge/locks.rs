@@ -184,7 +184,11 @@ pub(super) fn queries(before: &Catalog, new: &Object, relation: Oid) -> bool {
         _ if is_renamed => return false,
         Object::Table(table) => table.row_security.conditions().collect(),
         Object::View(_) | Object::Routine(_) => new.definitions(),
-        Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) | Object::Type(_) => return false,
+        Object::Schema(_)
+        | Object::Sequence(_)
+        | Object::Enum(_)
+        | Object::Type(_)
+        | Object::Collation(_) => return false,
     };
     let known = old.map(|old| old.definitions()).unwrap_or_default();
     texts.into_iter().any(|text| {
@@ -215,6 +219,7 @@ fn name_key(claim: &Claim<'_>) -> Option<Bytes> {
         Claim::Schema(name) => keys::object_name(b's', name, &[]),
         Claim::Extension(name) => keys::object_name(b'e', name, &[]),
         Claim::Publication(name) => keys::object_name(b'p', name, &[]),
+        Claim::Collation(schema, name) => keys::object_name(b'c', name, &[*schema]),
         Claim::Name(schema, name) => keys::relation_name(*schema, name),
         Claim::Routine(schema, name, inputs) => keys::object_name(
             b'r',

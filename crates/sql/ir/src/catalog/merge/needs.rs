@@ -14,6 +14,7 @@ pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentione
     let mut all = mentioned(catalog, object);
     all.push(object.schema());
     all.extend(type_objects(catalog, object));
+    all.extend(object.used_collations());
     match object {
         Object::Table(table) => {
             all.extend(table.foreign_keys.iter().map(|key| key.to));
@@ -23,7 +24,7 @@ pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentione
         Object::Routine(routine) => all.extend(routine.types().filter_map(|ty| catalog.type_holder(ty))),
         Object::View(view) => all.extend(&view.uses),
         Object::Sequence(sequence) => all.extend(sequence.owned_by.map(|(table, _)| table)),
-        Object::Schema(_) | Object::Enum(_) | Object::Type(_) => {}
+        Object::Schema(_) | Object::Enum(_) | Object::Type(_) | Object::Collation(_) => {}
     }
     let found = all.into_iter().filter_map(|oid| catalog.object(oid));
     let with_schemas = found.flat_map(|needed| [needed.oid(), needed.schema()]);
@@ -38,7 +39,10 @@ pub(super) fn type_objects(catalog: &Catalog, object: &Object) -> Vec<Oid> {
 
 /// Columns, signatures and triggers hold these by OID, so only SQL text depends on their names.
 pub(super) fn is_type_or_routine(object: &Object) -> bool {
-    matches!(object, Object::Enum(_) | Object::Type(_) | Object::Routine(_))
+    matches!(
+        object,
+        Object::Enum(_) | Object::Type(_) | Object::Routine(_) | Object::Collation(_)
+    )
 }
 
 /// Whether `dependent`, which was defined with the object `needed` of the catalog `assumed`, is
@@ -80,6 +84,7 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
             old.query == new.query && old.columns.iter().map(shape).eq(new.columns.iter().map(shape))
         }
         (Object::Sequence(old), Object::Sequence(new)) => old.owned_by == new.owned_by,
+        (Object::Collation(_), Object::Collation(_)) => true,
         (Object::Enum(old), Object::Enum(new)) => old.labels.iter().all(|label| new.labels.contains(label)),
         (Object::Type(one), Object::Type(other)) => {
             one.definition == other.definition || is_defined_alike(old, new)

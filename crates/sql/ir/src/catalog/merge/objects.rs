@@ -117,7 +117,7 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
 
 fn has_independent_fields(object: &Object) -> bool {
     match object {
-        Object::Schema(_) | Object::Enum(_) => true,
+        Object::Schema(_) | Object::Enum(_) | Object::Collation(_) => true,
         Object::Type(found) => found.as_domain().is_some(),
         Object::Table(_) | Object::View(_) | Object::Sequence(_) | Object::Routine(_) => false,
     }

@@ -66,12 +66,7 @@ impl EngineSession {
 
 impl Session for EngineSession {
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
-        let parsed = self.engine.parse(
-            text,
-            &self.context.settings,
-            &self.context.memory,
-            &mut self.notices,
-        );
+        let parsed = self.engine.parse(text, &self.context, &mut self.notices);
         self.filter_notices();
         if parsed.is_err() && !self.block.has_transaction() {
             // PostgreSQL begins one before it parses.

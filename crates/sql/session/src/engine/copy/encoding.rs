@@ -36,7 +36,9 @@ impl Decoder {
         let missing = 2 - self.start.len();
         self.start.extend(data.iter().take(missing));
         // An encoding of single bytes would take the mark for letters.
-        if let [first @ 0xff, 0xfe] | [first @ 0xfe, 0xff] = self.start[..] {
+        if let [first @ 0xff, 0xfe] | [first @ 0xfe, 0xff] = self.start[..]
+            && !charset.is_unconverted()
+        {
             let what = format!(
                 "invalid byte sequence for encoding \"{}\": {first:#x}",
                 charset.name()

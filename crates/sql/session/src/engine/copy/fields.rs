@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use meridian_sql_types::charset::raw;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -26,7 +27,7 @@ pub(super) fn split<'l>(line: &'l str, format: &Format, fields: &mut Vec<Field<'
         let (value, length) = match format.kind {
             _ if after.first() != Some(&special) => (Cow::Borrowed(plain), plain.len()),
             FormatKind::Csv => csv_field(rest, format)?,
-            _ => text_field(rest, format.delimiter),
+            _ => text_field(rest, format),
         };
         // The text for NULL has no quotes, and is compared before escapes are replaced.
         let is_null = rest.get(..length) == Some(format.null.as_bytes());
@@ -68,14 +69,19 @@ pub(super) fn force(fields: &mut [Field<'_>], format: &Format) {
 }
 
 /// The value of the first field, and its length in the line.
-fn text_field(line: &[u8], delimiter: u8) -> (Cow<'static, [u8]>, usize) {
+fn text_field(line: &[u8], format: &Format) -> (Cow<'static, [u8]>, usize) {
     let (mut value, mut at) = (Vec::new(), 0);
-    while let Some(&byte) = line.get(at).filter(|byte| **byte != delimiter) {
+    while let Some(&byte) = line.get(at).filter(|byte| **byte != format.delimiter) {
         at += 1;
         if byte != b'\\' {
             value.push(byte);
         } else if let Some((byte, length)) = unescape(line.get(at..).unwrap_or_default()) {
-            value.push(byte);
+            // One byte after the backslash is no number, but may begin a longer character.
+            if length > 1 && format.charset.is_unconverted() {
+                value.extend(raw::character(byte).encode_utf8(&mut [0; 4]).bytes());
+            } else {
+                value.push(byte);
+            }
             at += length;
         }
     }

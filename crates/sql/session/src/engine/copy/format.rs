@@ -207,7 +207,8 @@ impl Format {
             // The texts in binary values are always in the client's encoding.
             charset: charset
                 .filter(|_| kind != FormatKind::Binary)
-                .unwrap_or(client_encoding),
+                .unwrap_or(client_encoding)
+                .unconverted_if(client_encoding.is_unconverted()),
             force_quote: options.positions("force_quote", columns)?,
             force_not_null: options.positions("force_not_null", columns)?,
             force_null: options.positions("force_null", columns)?,

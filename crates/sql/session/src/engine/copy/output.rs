@@ -232,6 +232,7 @@ impl CopyOut {
                 .charset
                 .encode(&String::from_utf8_lossy(&out[start..]))?
                 .into_owned();
+            format.charset.check_unconverted(&encoded)?;
             out.truncate(start);
             out.extend_from_slice(&encoded);
         }

@@ -12,7 +12,6 @@ use meridian_sql_executor::{add_labels, row_key};
 use meridian_sql_ir::catalog::{Catalog, Index, IndexColumn, Table, keys};
 use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::logical::{Plan, Query, QueryColumn};
-use meridian_sql_types::encoding::key;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -140,7 +139,7 @@ fn lineage<'c>(table: &'c Table, catalog: &'c Catalog) -> impl Iterator<Item = &
 fn key_within(locator: &Bytes, leaf: &Table, catalog: &Catalog) -> Option<Row> {
     let mut rest = keys::after_index(locator);
     let value = |part: &IndexColumn| {
-        let mut value = key::take(&mut rest, leaf.column(part.column)?.ty.oid, part.is_descending).ok()?;
+        let mut value = part.take(&mut rest, leaf.column(part.column)?.ty.oid)?;
         add_labels(&mut value, catalog);
         Some(value)
     };

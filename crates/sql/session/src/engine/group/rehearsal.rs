@@ -163,9 +163,7 @@ impl<'a> Rehearsal<'a> {
             Given::Text(text, types) => (text, types),
         };
         let context = &self.context;
-        let mut statements = self
-            .engine
-            .parse(text, &context.settings, &context.memory, &mut Vec::new())?;
+        let mut statements = self.engine.parse(text, context, &mut Vec::new())?;
         statements.retain(|statement| !statement.is_empty());
         let [statement] = statements.as_slice() else {
             return Err(not_plain());

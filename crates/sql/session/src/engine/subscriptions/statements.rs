@@ -71,6 +71,9 @@ impl EngineSession {
                 },
                 None,
             ) => {
+                if self.context.client_encoding.is_unconverted() {
+                    return Err(SqlError::unsupported("a subscription in a database in SQL_ASCII"));
+                }
                 let mut new = self.new_subscription(&*subscriber, name, publications).await?;
                 set_connection(&*subscriber, &mut new, connection)?;
                 self.create_subscription(&*subscriber, new, options, audited)

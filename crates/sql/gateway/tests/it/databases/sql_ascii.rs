@@ -1,0 +1,57 @@
+//! Databases in SQL_ASCII. The expected values are PostgreSQL's.
+
+use bytes::Bytes;
+use futures::{SinkExt, TryStreamExt};
+use tokio_postgres::error::SqlState;
+
+use crate::server::{Server, code, rows};
+
+#[tokio::test]
+async fn any_bytes_come_back_and_count_as_bytes() {
+    let server = Server::open().await;
+    let create = "CREATE DATABASE raw ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0";
+    rows(&server.connect().await, create).await;
+    let raw = server.try_connect("raw").await.unwrap();
+    rows(
+        &raw,
+        "CREATE TABLE file (name text PRIMARY KEY); SET client_encoding = 'SQL_ASCII'",
+    )
+    .await;
+    let mut sink = Box::pin(raw.copy_in("COPY file FROM STDIN").await.unwrap());
+    sink.send(Bytes::from_static(b"\xff\xfe\ncaf\xe9\ncaf\\303\\251\n"))
+        .await
+        .unwrap();
+    sink.as_mut().finish().await.unwrap();
+    let out = raw
+        .copy_out("COPY (SELECT * FROM file ORDER BY 1) TO STDOUT")
+        .await
+        .unwrap();
+    let lines: Vec<Bytes> = out.try_collect().await.unwrap();
+    assert_eq!(lines.concat(), b"caf\xc3\xa9\ncaf\xe9\n\xff\xfe\n");
+    let query = "SELECT name, length(name), octet_length(name) FROM file WHERE name = $1";
+    let row = raw.query_one(query, &[&"café"]).await.unwrap();
+    assert_eq!((row.get(0), row.get(1), row.get(2)), ("café", 5, 5));
+    let query = r"SELECT name::bytea, upper(name)::bytea, ascii(substr(name, 4)), md5(name) = md5('\x636166e9'::bytea),
+        convert_to(name, 'LATIN1'), name = 'caf' || chr(233) AND name ~ '[\x80-\xff]' FROM file WHERE name = E'caf\351'";
+    assert_eq!(
+        rows(&raw, query).await,
+        [r"\x636166e9|\x434146e9|233|t|\x636166e9|t"]
+    );
+    // A client in UTF-8 gets only what is valid there.
+    rows(&raw, "SET client_encoding = 'UTF8'").await;
+    assert_eq!(
+        rows(&raw, "SELECT name FROM file WHERE length(name) = 5").await,
+        ["café"]
+    );
+    for (statement, expected) in [
+        ("SELECT name FROM file", SqlState::CHARACTER_NOT_IN_REPERTOIRE),
+        (r"SELECT U&'\00e9'", SqlState::FEATURE_NOT_SUPPORTED),
+        (r#"SELECT 'a' COLLATE "de-x-icu""#, SqlState::UNDEFINED_OBJECT),
+        (
+            "CREATE DATABASE d TEMPLATE raw ENCODING 'UTF8'",
+            SqlState::INVALID_PARAMETER_VALUE,
+        ),
+    ] {
+        assert_eq!(code(&raw, statement).await, expected, "{statement}");
+    }
+}

@@ -1,0 +1,149 @@
+//! CREATE DATABASE … TEMPLATE.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_client::Key;
+use meridian_sql::SqlResult;
+use meridian_sql::catalog::keys;
+use meridian_sql::engine::Engines;
+use meridian_sql::store::{Begin, Store, Transaction, read_range};
+use meridian_sql_gateway::ClientStore;
+use tokio::sync::Notify;
+use tokio_postgres::error::SqlState;
+
+use super::LongFold;
+use crate::builds::run;
+use crate::builds::sorted::sorting_engine;
+use crate::server::{Server, code, rows};
+
+#[tokio::test]
+async fn a_copy_has_what_was_committed_and_then_goes_its_own_way() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    rows(&first, "CREATE DATABASE model LOCALE 'de_DE.UTF-8'").await;
+    rows(&first, "ALTER DATABASE model SET work_mem = '77MB'").await;
+    let model = server.try_connect("model").await.unwrap();
+    let objects =
+        "CREATE TABLE t (id serial PRIMARY KEY, s text UNIQUE, long text); GRANT SELECT ON t TO PUBLIC;
+        INSERT INTO t (s, long) VALUES ('B', repeat('long', 300000)), ('a', NULL);
+        CREATE VIEW v AS SELECT s FROM t ORDER BY s; CREATE TEMP TABLE scratch AS SELECT 1";
+    rows(&model, objects).await;
+    rows(&model, "SELECT pg_advisory_lock(1)").await;
+    rows(&model, "BEGIN; DELETE FROM t").await;
+    rows(&first, "CREATE DATABASE copy TEMPLATE model").await;
+    rows(&model, "COMMIT").await;
+    let copy = server.try_connect("copy").await.unwrap();
+    for (query, expected) in [
+        ("INSERT INTO t (s) VALUES ('c') RETURNING id", "3"),
+        ("SELECT string_agg(s, '') FROM v", "aBc"),
+        ("SELECT long = repeat('long', 300000) FROM t WHERE s = 'B'", "t"),
+        ("SELECT has_table_privilege('public', 't', 'SELECT')", "t"),
+        ("SELECT count(*) FROM pg_class WHERE relname = 'scratch'", "0"),
+        (
+            "SELECT pg_try_advisory_lock(1), current_setting('work_mem') = '77MB'",
+            "t|f",
+        ),
+    ] {
+        assert_eq!(rows(&copy, query).await, [expected], "{query}");
+    }
+    assert_eq!(
+        code(&copy, "INSERT INTO t (s) VALUES ('a')").await,
+        SqlState::UNIQUE_VIOLATION
+    );
+    assert_eq!(rows(&model, "SELECT count(*) FROM t").await, ["0"]);
+    assert_eq!(
+        code(&first, "CREATE DATABASE copy TEMPLATE model").await,
+        SqlState::DUPLICATE_DATABASE
+    );
+    rows(&first, "DROP DATABASE model").await;
+    assert_eq!(rows(&copy, "SELECT count(*) FROM t").await, ["3"]);
+    server.verify().await;
+}
+
+#[tokio::test]
+async fn a_copy_has_the_large_commits_that_are_not_folded_yet() {
+    let (plain, _) = Server::with_engine(Default::default()).await;
+    rows(&plain.connect().await, "CREATE DATABASE model").await;
+    let fold = LongFold {
+        client: plain.store(),
+        store: Arc::new(ClientStore::new(plain.store())),
+        list: Key(keys::outer(1, &keys::layers())),
+        remaining: Arc::default(),
+    };
+    let engines = Engines::new(sorting_engine(fold.clone(), 0));
+    let mut model = engines
+        .find("model", "me")
+        .await
+        .unwrap()
+        .session("me", &[])
+        .unwrap();
+    for text in [
+        "CREATE TABLE t (id int PRIMARY KEY)",
+        "INSERT INTO t VALUES (0)",
+        "DELETE FROM t; INSERT INTO t SELECT generate_series(1, 100)",
+        "CREATE DATABASE copy TEMPLATE model",
+    ] {
+        run(&mut model, text).await.unwrap();
+    }
+    assert!(fold.layers().await.is_some());
+    let copy = Engines::new(sorting_engine(ClientStore::new(plain.store()), 0))
+        .find("copy", "me")
+        .await
+        .unwrap();
+    let found = run(&mut copy.session("me", &[]).unwrap(), "SELECT id FROM t")
+        .await
+        .unwrap();
+    assert!(found.iter().map(|row| row[0].as_int().unwrap()).eq(1..=100));
+}
+
+/// The store of a node that dies after it has begun so many transactions that may write.
+struct Dying(ClientStore, AtomicUsize, Arc<Notify>);
+
+impl Store for Dying {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        if !begin.read_only && self.1.fetch_sub(1, Relaxed) == 0 {
+            self.2.notify_one();
+            return Box::pin(std::future::pending());
+        }
+        self.0.begin(begin)
+    }
+
+    fn spawn(&self, _: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+#[tokio::test]
+async fn the_copy_of_a_dead_node_is_never_seen_and_is_deleted() {
+    let (server, _) = Server::with_engine(Default::default()).await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t AS SELECT generate_series(1, 300) id").await;
+    let store = || ClientStore::new(server.store());
+    let has_died = Arc::new(Notify::new());
+    let engine = sorting_engine(Dying(store(), AtomicUsize::new(6), has_died.clone()), 0);
+    let mut session = engine.session("me", &[]).unwrap();
+    tokio::select! {
+        result = run(&mut session, "CREATE DATABASE copy TEMPLATE meridian") => panic!("{result:?}"),
+        () = has_died.notified() => {}
+    }
+    let copied = async || {
+        let start = Bytes::from(keys::within_database(1));
+        let txn = store().begin(Begin::only_reading()).await.unwrap();
+        read_range(&*txn, (start.clone(), keys::prefix_end(&start)))
+            .await
+            .unwrap()
+            .len()
+    };
+    assert_eq!(
+        rows(&client, "SELECT datname FROM pg_database").await,
+        ["meridian"]
+    );
+    sorting_engine(store(), 9).collect_garbage().await.unwrap();
+    assert!((1..300).contains(&copied().await));
+    sorting_engine(store(), 11).collect_garbage().await.unwrap();
+    assert_eq!(copied().await, 0);
+    rows(&client, "CREATE DATABASE copy TEMPLATE meridian").await;
+}

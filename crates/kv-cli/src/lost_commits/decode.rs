@@ -10,7 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::{Client, Execute, Versioned};
 use meridian_rpc::internal::{DeletedRange, WriteRecord};
 use meridian_sql::catalog::{Catalog, Column, Database, Table, decode_descriptor, keys};
-use meridian_sql::encoding::key::{is_readable, take};
+use meridian_sql::encoding::key::is_readable;
 use meridian_sql::encoding::row::large::{Assembly, append_chunk, has_references};
 use meridian_sql::execute::{add_labels, decode};
 use meridian_sql::types::text;
@@ -333,7 +333,7 @@ fn key_values<'t>(
         let column = table
             .column(part.column)
             .filter(|column| is_readable(column.ty.oid))?;
-        let mut value = take(&mut encoded, column.ty.oid, part.is_descending).ok()?;
+        let mut value = part.take(&mut encoded, column.ty.oid)?;
         add_labels(&mut value, catalog);
         Some((column, value))
     });

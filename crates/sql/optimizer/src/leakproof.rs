@@ -2,13 +2,14 @@
 //! them.
 
 use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::collated::keyed_text;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_ir::logical::{ColumnId, Plan};
 use meridian_sql_types::stack::with_stack;
 
 use crate::properties::{is_volatile, widened};
-use crate::restriction::{self, IsLocal, Restriction, Test, uses};
+use crate::restriction::{self, IsLocal, Restriction, Test, unwidened, uses};
 use crate::rewrite::conditions::is_total_comparison;
 
 /// Whether no row can make an expression fail or have an effect. Parts without columns must be so,
@@ -58,13 +59,16 @@ pub(crate) fn may_bound(condition: &Expr, table: &Table, columns: &[ColumnId]) -
         return uses(condition, &is_local);
     }
     // Prefixes, comparisons of rows, and those that cast their column, as `day < now()` does.
+    // Likewise comparisons of its sort key, which a bound does not compute for any row.
     let is_plain = |key: &Expr| {
+        let key = keyed_text(key).map_or(key, |(text, _)| unwidened(text));
         matches!(key.kind, Kind::Var(_)) && !key.ty.oid.is_row() && key.ty.oid.element().is_none()
     };
     let is_range = |found: &Restriction| match &found.test {
         Test::From(bound) | Test::To(bound) => {
             is_plain(&found.key) && bound.more.iter().all(|(key, _)| is_plain(key))
         }
+        Test::Equal(_) | Test::Any(_) => keyed_text(&found.key).is_some() && is_plain(&found.key),
         // An index of trigrams would search the hidden rows for the rest of the pattern, too.
         Test::StartsWith(_) => {
             let mut indexed = table.indexes.iter().flat_map(|index| &index.columns);

@@ -58,6 +58,7 @@ async fn a_copy_has_what_was_committed_and_then_goes_its_own_way() {
         code(&first, "CREATE DATABASE copy TEMPLATE model").await,
         SqlState::DUPLICATE_DATABASE
     );
+    rows(&model, "SELECT pg_advisory_unlock_all()").await;
     rows(&first, "DROP DATABASE model").await;
     assert_eq!(rows(&copy, "SELECT count(*) FROM t").await, ["3"]);
     server.verify().await;

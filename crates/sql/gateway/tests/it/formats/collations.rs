@@ -137,5 +137,5 @@ fn the_sort_keys_are_those_that_indexes_store() {
     ] {
         add(Collation::of_icu(locale, false).unwrap(), &sample);
     }
-    assert_eq!(checksum, 0);
+    assert_eq!(checksum, 11_319_030_002_514_148_204);
 }

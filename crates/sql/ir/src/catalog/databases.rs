@@ -10,7 +10,7 @@ use crate::store::{Transaction, read_range};
 use meridian_sql_types::charset::Charset;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 /// The name of the database that every cluster has.
 pub const FIRST: &str = "meridian";
@@ -132,6 +132,15 @@ impl Database {
         match self.properties.is_sql_ascii {
             true => Charset::SQL_ASCII,
             false => Charset::UTF8,
+        }
+    }
+
+    /// The context in which its stored expressions are computed outside of a session. Of all
+    /// settings, they depend only on its encoding.
+    pub fn context(&self) -> Context {
+        Context {
+            client_encoding: self.encoding().unconverted_if(self.properties.is_sql_ascii),
+            ..Context::default()
         }
     }
 

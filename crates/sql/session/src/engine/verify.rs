@@ -24,7 +24,7 @@ use meridian_sql_executor::{Acting, Router, chunks_of, decode, entries, load_row
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::SqlResult;
 
 pub use self::report::{Finding, Place, Verdict};
 pub use self::steps::{Position, Step};
@@ -75,7 +75,7 @@ impl Engine {
 
 /// Computes the entries of all rows again, and describes where the stored ones differ.
 fn compare(catalog: &Arc<Catalog>, table: &Table, stored: &BTreeMap<Bytes, Bytes>) -> SqlResult<Vec<String>> {
-    let context = Arc::new(Context::default());
+    let context = Arc::new(catalog.database.context());
     let rules = meridian_sql_pg_catalog::binder(catalog, &context, &[], "", Vec::new()).rules(table)?;
     let env = Env::new(context, catalog.clone());
     let owner = Acting::restricted_owner(table, &env);

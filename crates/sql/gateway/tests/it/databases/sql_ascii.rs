@@ -37,6 +37,10 @@ async fn any_bytes_come_back_and_count_as_bytes() {
         rows(&raw, query).await,
         [r"\x636166e9|\x434146e9|233|t|\x636166e9|t"]
     );
+    // A job computes the entries of this index.
+    rows(&raw, "CREATE INDEX CONCURRENTLY ON file ((name::bytea))").await;
+    let query = r"SET enable_seqscan = off; SELECT length(name) FROM file WHERE name::bytea = '\x636166e9'";
+    assert_eq!(rows(&raw, query).await, ["4"]);
     // A client in UTF-8 gets only what is valid there.
     rows(&raw, "SET client_encoding = 'UTF8'").await;
     assert_eq!(

@@ -143,7 +143,7 @@ impl Engine {
     ) -> SqlResult<EntryMaker> {
         let binding = Arc::new(Context {
             database: self.options.database.clone(),
-            ..Context::default()
+            ..open.catalog.database.context()
         });
         let context = Context {
             roles: self.directory.0.roles(),

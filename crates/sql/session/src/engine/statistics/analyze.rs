@@ -218,7 +218,7 @@ pub(super) async fn analyze(
     let env = Env::new(
         Arc::new(Context {
             roles,
-            ..Context::default()
+            ..catalog.database.context()
         }),
         catalog.clone(),
     );

@@ -71,7 +71,7 @@ impl<'a> Rules<'a> {
             database: env.context.database.clone(),
             memory: env.context.memory.clone(),
             roles: Arc::new(Roles::new([])),
-            ..Context::default()
+            ..env.catalog.database.context()
         };
         let env = Env {
             context: Arc::new(context),

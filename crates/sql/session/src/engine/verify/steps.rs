@@ -233,7 +233,7 @@ impl Engine {
         let context = Context {
             database: self.options.database.clone(),
             memory: self.budget.clone(),
-            ..Context::default()
+            ..open.catalog.database.context()
         };
         Env::new(Arc::new(context), open.catalog.clone())
     }

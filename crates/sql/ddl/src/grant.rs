@@ -232,6 +232,7 @@ impl Ddl<'_> {
             | ObjectKind::View
             | ObjectKind::MaterializedView
             | ObjectKind::Database
+            | ObjectKind::Collation
             | ObjectKind::Extension => Err(SqlError::unsupported(format!("GRANT ON {}", kind.name()))),
         }
     }

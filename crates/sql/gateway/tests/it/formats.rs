@@ -3,6 +3,8 @@
 
 mod further_types;
 
+mod collations;
+
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 

@@ -38,6 +38,11 @@ pub(crate) async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
     ));
     show_regions(&cluster);
     show_postgres(&cluster);
+    if let Some(version) = &args.postgres_version {
+        remark(&format!(
+            "  CREATE DATABASE makes databases of PostgreSQL {version}; meridian itself has 15"
+        ));
+    }
     show_console(&cluster);
     if !args.secure {
         warn_if_open(&cluster, &args.data).await;
@@ -90,6 +95,9 @@ pub fn options(args: &Dev) -> Result<Options, Failure> {
     }
     if args.read_committed {
         options = options.read_committed();
+    }
+    if let Some(version) = &args.postgres_version {
+        options = options.sql_setting(meridian_sql_types::version::DEFAULT_SETTING, version);
     }
     if let Some(count) = args.regions.filter(|count| *count > 1) {
         options = options.regions(count);

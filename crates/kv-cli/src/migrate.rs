@@ -20,6 +20,7 @@ mod release;
 mod server;
 pub mod state;
 mod suspension;
+mod version;
 
 use std::time::Duration;
 
@@ -97,11 +98,12 @@ struct Migration<'a> {
 
 impl<'a> Migration<'a> {
     async fn connect(args: &'a Migrate, addresses: &'a Addresses) -> Result<Self, Failure> {
+        let source = Server::source(&addresses.source).await?;
         Ok(Self {
             args,
             addresses,
-            source: Server::source(&addresses.source).await?,
-            target: Server::target(&addresses.target).await?,
+            target: version::target(&source, &addresses.target, args).await?,
+            source,
         })
     }
 
@@ -188,7 +190,8 @@ impl<'a> Migration<'a> {
         let Self {
             source, target, args, ..
         } = self;
-        let problems = check::target(target, args.data_only).await?;
+        let mut problems = check::target(target, args.data_only).await?;
+        problems.extend(version::mismatch(source, target, args));
         if !problems.is_empty() {
             findings.extend(problems);
             return Ok(false);

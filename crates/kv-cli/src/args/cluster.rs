@@ -61,6 +61,10 @@ pub struct Dev {
     /// of the setting meridian.read_committed is on.
     #[arg(long)]
     pub read_committed: bool,
+    /// The version of PostgreSQL that CREATE DATABASE gives to new databases: the default of the
+    /// setting meridian.default_postgres_version. The database `meridian` always has 15.
+    #[arg(long, value_name = "N", value_parser = ["15", "18"])]
+    pub postgres_version: Option<String>,
     /// Do not open the shell; serve until ^C.
     #[arg(long, conflicts_with = "execute")]
     pub no_shell: bool,

@@ -7,6 +7,7 @@ mod intrinsics;
 mod lookup;
 mod ranges;
 mod routines;
+pub(crate) mod sql_json;
 mod user_aggregates;
 
 use meridian_sql_ir::expr::{Expr, Kind};
@@ -165,10 +166,13 @@ impl Binder<'_> {
             })
         });
         clauses.filter = filter.transpose()?;
+        if let Some(form) = self.json_form(call) {
+            return self.sql_json(form, call, args.values, clauses, location);
+        }
         self.apply(&call.name, args, clauses, location)
     }
 
-    /// The arguments and the clauses of a call. Its name and FILTER are left to the caller.
+    /// The arguments and the clauses of a call. Its name, FILTER and JSON are left to the caller.
     fn call_parts<'e>(&mut self, call: &'e ast::Call) -> SqlResult<(Arguments<'e>, Clauses<'e>)> {
         // Whether it was written with keywords matters only for printing.
         let ast::Call {
@@ -182,6 +186,7 @@ impl Binder<'_> {
             filter: _,
             over,
             sql_syntax: _,
+            json: _,
         } = call;
         let clauses = Clauses {
             star: *star,
@@ -255,6 +260,9 @@ impl Binder<'_> {
             return Ok(value);
         }
         let resolved = self.resolve_call(&name.dotted(), &overloads, args)?;
+        if resolved.function.is_newer {
+            self.require_newer_sql(&format!("the function {} in a definition", name.name))?;
+        }
         let function = resolved.function;
         if matches!(
             function.implementation,
@@ -286,6 +294,15 @@ impl Binder<'_> {
         overloads: &[&'static Descriptor],
         args: &mut [Expr],
     ) -> SqlResult<Option<Expr>> {
+        if name.schema.is_none() && name.name == "merge_action" && args.is_empty() {
+            let what = "MERGE_ACTION() can only be used in the RETURNING list of a MERGE command";
+            return self
+                .exprs
+                .merge_action
+                .clone()
+                .map(Some)
+                .ok_or_else(|| SqlError::syntax(what));
+        }
         if name.schema.as_ref().is_none_or(|schema| schema == "pg_catalog")
             && let Some(value) = self.intrinsic(&name.name, args)?
         {
@@ -337,6 +354,11 @@ impl Binder<'_> {
         } = call;
         if COMPARE_ELEMENTS.contains(&function.name) {
             args.iter().try_for_each(|arg| self.refuse_shapes(arg.ty.oid))?;
+        }
+        if function.is_newer
+            && let Some(call) = self.collated_newer_call(function, &mut args, ty)?
+        {
+            return Ok(call);
         }
         // As an operator, it follows collations and can use indexes.
         if let Some(symbol) = self.builtins.functions.symbol_of(function)

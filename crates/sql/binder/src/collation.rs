@@ -167,7 +167,7 @@ impl Binder<'_> {
     }
 
     /// The collation under which an operation treats its inputs.
-    fn input_collation(&self, inputs: &[Expr], operation: &str) -> SqlResult<Collation> {
+    pub(crate) fn input_collation(&self, inputs: &[Expr], operation: &str) -> SqlResult<Collation> {
         match self.common_properties(inputs).collation {
             Derivation::Default => Ok(Collation::DEFAULT),
             Derivation::Implicit(collation) | Derivation::Explicit(collation) => Ok(collation),

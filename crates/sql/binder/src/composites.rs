@@ -1,7 +1,7 @@
 //! Composite values: conversions to them, assignments to their fields, and what clients get.
 
 mod hstore;
-mod json;
+pub(crate) mod json;
 
 use std::sync::Arc;
 

@@ -51,6 +51,8 @@ pub(crate) struct State {
     ranges: usize,
     /// Whether nodes from before cluster version 15 may have to bind what is defined.
     has_older_nodes: bool,
+    /// Whether those nodes may lack the SQL of PostgreSQL 16 to 18.
+    pub(crate) lacks_newer_sql: bool,
     /// Present while a definition is resolved.
     pub(crate) mentions: Option<Box<Mutex<Mentions>>>,
     /// While a view is defined: the columns of the views that have been expanded for it.

@@ -11,6 +11,7 @@ mod calls;
 mod columns;
 mod expr;
 mod from;
+mod json;
 mod literals;
 mod names;
 mod operators;
@@ -74,6 +75,10 @@ pub(crate) struct Deparser<'a> {
     level_start: usize,
     /// The table whose policy is printed.
     policy_range: Option<usize>,
+    /// The only range of the outermost query, while its columns need no qualifier.
+    bare_range: Option<usize>,
+    /// Whether the whole definition is a query.
+    is_view: bool,
     ctes_in_scope: Vec<String>,
     /// The range of each column that was printed, in order.
     referenced: Vec<usize>,
@@ -99,6 +104,8 @@ impl<'a> Deparser<'a> {
             ranges_in_scope: Vec::new(),
             level_start: 0,
             policy_range: None,
+            bare_range: None,
+            is_view: false,
             ctes_in_scope: Vec::new(),
             referenced: Vec::new(),
             indent: 0,

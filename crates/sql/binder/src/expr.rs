@@ -55,6 +55,8 @@ pub(crate) struct State {
     pub(crate) last_collate: Option<Location>,
     /// Whether the statement has used `ctid` so far.
     pub(crate) has_ctid: bool,
+    /// In RETURNING of MERGE, the value of `merge_action()`.
+    pub(crate) merge_action: Option<Expr>,
     /// Whether the expressions of an index from before cluster version 9 are being bound.
     pub(crate) is_in_old_index: bool,
     /// The name of the column of each scalar subquery, by the subquery's offset.

@@ -72,6 +72,7 @@ mod triggers;
 mod type_names;
 mod values;
 mod variables;
+mod versions;
 mod windows;
 mod with;
 

@@ -6,6 +6,7 @@ mod current_of;
 mod insert;
 mod merge;
 mod policies;
+mod returning;
 mod rules;
 mod target;
 mod views;
@@ -17,9 +18,9 @@ use meridian_sql_ir::logical::{ColumnId, JoinKind, Modify, Operation, Plan, Quer
 use meridian_sql_parser::ast;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
+use crate::Binder;
 use crate::scope::Visibility;
 use crate::with::with_ctes;
-use crate::{Binder, Clause};
 use target::{Command, Target};
 
 impl Binder<'_> {
@@ -134,6 +135,7 @@ impl Binder<'_> {
             }
             range.is_updated = Some(is_updated);
         }
+        let versions = (!returning.is_empty()).then(|| self.row_versions(&operation, &mut columns));
         let rules = self.needed_rules(&target.table, &input, &operation)?;
         let plan = Plan::Modify(Box::new(Modify {
             table: target.table.clone(),
@@ -153,7 +155,10 @@ impl Binder<'_> {
             Some(entry) => entry.range = Arc::new(range),
             None => self.level.scope = self.introduce(range),
         }
-        let items = self.in_clause(Clause::Plain("RETURNING"), |binder| binder.select_list(returning))?;
+        let items = match versions {
+            Some(versions) => self.returned_items(target, &versions, returning)?,
+            None => Vec::new(),
+        };
         if items.is_empty() && !returning.is_empty() {
             return Err(SqlError::syntax("RETURNING must have at least one column"));
         }

@@ -24,7 +24,7 @@ impl Binder<'_> {
         let Some(schema) = self.schema_with(schema, name)? else {
             return Ok(None);
         };
-        if let Some(relation) = self.builtins.relation(schema, name) {
+        if let Some(relation) = self.builtins.relation_in(self.catalog, schema, name) {
             return Ok(Some(Found::System(relation)));
         }
         let object = self
@@ -36,7 +36,7 @@ impl Binder<'_> {
 
     /// The schema in which a name finds a relation or an index.
     fn schema_with(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Oid>> {
-        let is_system = |schema: Oid| self.builtins.relation(schema, name).is_some();
+        let is_system = |schema: Oid| self.builtins.relation_in(self.catalog, schema, name).is_some();
         let has_it = |schema: &Oid| is_system(*schema) || self.catalog.relation_in(*schema, name).is_some();
         if let Some(schema) = schema {
             if let Some(found) = self.builtins.unlisted_relation(self.catalog, schema, name) {

@@ -39,6 +39,7 @@ fn strong_name<'e>(expr: &'e ast::Expr, bound: &'e Subqueries) -> Option<&'e str
         }
         ExprKind::Cast { operand, .. } | ExprKind::Collate { operand, .. } => strong_name(operand, bound),
         ExprKind::Case { otherwise, .. } => strong_name(otherwise.as_ref()?, bound),
+        ExprKind::Call(call) if call.name.name == ast::IS_JSON => None,
         ExprKind::Call(call) => Some(call.name.name.as_str()),
         ExprKind::ValueFunction { function, .. } => Some(function.name()),
         ExprKind::Subquery(query) => bound

@@ -30,7 +30,7 @@ impl Binder<'_> {
         rules
             .checks
             .extend(of_domains.map(|(_, condition)| (String::new(), condition)));
-        for check in &table.checks {
+        for check in table.checks.iter().filter(|check| !check.is_not_enforced) {
             let condition = self.row_expression(&check.condition, table, Some(BOOL))?;
             rules.checks.push((check.name.clone(), condition));
         }
@@ -41,6 +41,11 @@ impl Binder<'_> {
             keys.iter_mut().chain(&mut predicate).for_each(styles::pin);
             if old_indexes::is_outdated(self.catalog, table, index, keys.iter().chain(&predicate)) {
                 rules.outdated_indexes.push(rules.indexes.len());
+            }
+            if let Some(range) = keys.last().filter(|_| index.is_temporal) {
+                let is_empty = self.function("isempty", vec![range.clone()])?;
+                let condition = Expr::new(Kind::Not(Box::new(is_empty)), BOOL);
+                rules.checks.push((index.name.clone(), condition));
             }
             if index.is_exclusion() {
                 rules

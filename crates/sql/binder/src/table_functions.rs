@@ -1,5 +1,6 @@
 //! Functions in FROM.
 
+pub(crate) mod json_table;
 mod records;
 
 use meridian_sql_ir::expr::{Expr, Kind};
@@ -41,6 +42,7 @@ fn plain_call(expr: &ast::Expr) -> Option<(&str, Vec<&ast::Expr>)> {
         filter: None,
         over: None,
         sql_syntax: false,
+        json: None,
     } = &**call
     else {
         return None;
@@ -148,6 +150,16 @@ impl Binder<'_> {
         alias: Option<&str>,
         all: &mut Functions,
     ) -> SqlResult<()> {
+        if let ast::ExprKind::Call(call) = &function.call.kind
+            && let (Some(ast::JsonForm::Table), Some(clauses)) = (call.json_form(), &call.json)
+        {
+            if !(function.definitions.is_empty() && outer_definitions.is_empty()) {
+                return Err(SqlError::syntax(
+                    "JSON_TABLE cannot have a column definition list",
+                ));
+            }
+            return self.json_table(call, clauses, all);
+        }
         if let Some(arrays) = unnested_arrays(function) {
             for array in arrays {
                 let array = self.expr(array)?;

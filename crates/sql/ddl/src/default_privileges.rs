@@ -29,7 +29,9 @@ impl Ddl<'_> {
                 .collect::<SqlResult<_>>()?,
         };
         for owner in &owners {
-            require_member(self.context, owner)?;
+            if !self.has_privileges_of(owner) {
+                require_member(self.context, owner)?;
+            }
         }
         let mut schemas: Vec<Oid> = schemas
             .iter()

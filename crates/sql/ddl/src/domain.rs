@@ -30,6 +30,7 @@ impl Ddl<'_> {
             name: _,
             type_name,
             compression,
+            storage,
             collation,
             properties,
             constraints,
@@ -45,6 +46,9 @@ impl Ddl<'_> {
             );
             return Err(SqlError::type_mismatch(what));
         }
+        if storage.is_some() {
+            return Err(SqlError::syntax("storage is not possible for domains"));
+        }
         if compression.is_some() {
             return Err(SqlError::syntax("compression is not possible for domains"));
         }
@@ -53,6 +57,7 @@ impl Ddl<'_> {
             array: self.oid().await?,
             over,
             not_null: false,
+            not_null_constraint: None,
             default: self
                 .catalog
                 .domain(over.oid)
@@ -75,7 +80,7 @@ impl Ddl<'_> {
                     }
                     domain.default = self.domain_default(&name.name, &domain, value)?;
                 }
-                ColumnProperty::Generated(_) | ColumnProperty::Identity(_) => {
+                ColumnProperty::Generated(_) | ColumnProperty::Virtual(_) | ColumnProperty::Identity(_) => {
                     return Err(SqlError::syntax("GENERATED is not possible for domains"));
                 }
             }
@@ -117,8 +122,33 @@ impl Ddl<'_> {
             deferrable: _,
             initially_deferred: _,
             not_valid,
+            not_enforced,
             location: _,
         } = constraint;
+        if *not_enforced {
+            return Err(SqlError::no_feature(
+                "constraints of domains cannot be marked NOT ENFORCED",
+            ));
+        }
+        if let ConstraintKind::NotNull {
+            column: _,
+            no_inherit,
+        } = kind
+        {
+            if *no_inherit || *not_valid {
+                return Err(SqlError::no_feature(
+                    "NOT NULL of a domain cannot be NO INHERIT or NOT VALID",
+                ));
+            }
+            if let Some(name) = name.as_ref().filter(|_| domain.not_null_constraint.is_none())
+                && self.catalog.postgres_version().is_18()
+            {
+                let name = require_free(of, domain, &name.value)?;
+                domain.not_null_constraint = Some(self.new_not_null(name).await?);
+            }
+            let is_new = !std::mem::replace(&mut domain.not_null, true);
+            return Ok(is_new.then_some(DomainConstraints::NotNull(of.oid)));
+        }
         let ConstraintKind::Check { expr, no_inherit } = kind else {
             let kind = match kind {
                 ConstraintKind::ForeignKey(_) => "foreign key",
@@ -174,7 +204,23 @@ impl Ddl<'_> {
         {
             self.lock_own_row(oid);
         }
+        let not_null = domain
+            .not_null_constraint
+            .as_ref()
+            .map(|found| found.name.clone());
+        let is_not_null = |name: &meridian_sql_parser::ast::Ident| not_null.as_ref() == Some(&name.value);
         match action {
+            DomainAction::DropConstraint { name, .. } if is_not_null(name) => {
+                self.lock_own_row(oid);
+                domain.not_null = false;
+            }
+            DomainAction::RenameConstraint { from, to } if is_not_null(from) => {
+                let name = require_free(&found, &domain, &to.value)?;
+                domain
+                    .not_null_constraint
+                    .iter_mut()
+                    .for_each(|found| found.name.clone_from(&name));
+            }
             DomainAction::Default(None) => domain.default = None,
             DomainAction::Default(Some(value)) => {
                 domain.default = self.domain_default(&found.name, &domain, value)?
@@ -246,7 +292,14 @@ impl Ddl<'_> {
 }
 
 fn require_free(of: &UserType, domain: &Domain, name: &str) -> SqlResult<String> {
-    if domain.checks.iter().any(|check| check.name == name) {
+    let not_null = domain.not_null_constraint.iter().map(|found| &found.name);
+    if domain
+        .checks
+        .iter()
+        .map(|check| &check.name)
+        .chain(not_null)
+        .any(|known| known == name)
+    {
         let what = format!("constraint \"{name}\" for domain \"{}\" already exists", of.name);
         return Err(SqlError::new(state::DUPLICATE_OBJECT, what));
     }

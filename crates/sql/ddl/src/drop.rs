@@ -165,7 +165,7 @@ impl Ddl<'_> {
             }
             Target::Default(relation, id) => self.change(relation, |object| {
                 if let Some(column) = object.column_mut(id) {
-                    (column.default, column.generated) = (None, None);
+                    (column.default, column.generated, column.is_virtual) = (None, None, false);
                 }
             }),
             Target::Constraint(table, oid) => self.change(table, |object| {

@@ -26,6 +26,7 @@ impl Ddl<'_> {
         self.binder()
             .checking(Checks::Names)
             .with_older_nodes(has_older_nodes)
+            .with_newer_sql(Feature::NewerSql.is_enabled(&*self.run.txn))
     }
 
     /// The default of a column; `None` for NULL, which is the default anyway.

@@ -5,6 +5,7 @@ mod columns;
 
 use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
 use meridian_sql_ir::catalog::{Object, Survey};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::built_in::BuiltIn;
 use meridian_sql_ir::privileges::{
     Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
@@ -12,6 +13,7 @@ use meridian_sql_ir::privileges::{
 use meridian_sql_parser::ast::{self, GrantTarget, ObjectClass, ObjectKind, QualifiedName, Role};
 use meridian_sql_pg_catalog::builtins;
 use meridian_sql_types::error::state;
+use meridian_sql_types::version::PostgresVersion;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use self::columns::{ColumnChange, column_changes};
@@ -29,12 +31,18 @@ pub(super) struct Change {
     pub(super) is_option: bool,
     /// Whether REVOKE cascades to what the grantees have granted to others.
     pub(super) is_cascade: bool,
+    /// In version 15, GRANT ALL leaves out MAINTAIN, and owners always have it.
+    version: PostgresVersion,
 }
 
 impl Change {
     /// The privileges that it means for objects of a class.
     pub(super) fn asked(&self, class: Class) -> SqlResult<Privileges> {
-        let asked = self.privileges.unwrap_or_else(|| class.all());
+        let asked = match self.privileges {
+            Some(named) => named,
+            None if self.is_grant => self.within_version(class.all()),
+            None => class.all(),
+        };
         match asked.without(class.all()).iter().next() {
             Some(wrong) => Err(invalid(format!(
                 "invalid privilege type {} for {}",
@@ -42,6 +50,13 @@ impl Change {
                 class.name()
             ))),
             None => Ok(asked),
+        }
+    }
+
+    fn within_version(&self, privileges: Privileges) -> Privileges {
+        match self.version {
+            PostgresVersion::V15 => privileges.without([Privilege::Maintain].into_iter().collect()),
+            PostgresVersion::V18 => privileges,
         }
     }
 
@@ -64,6 +79,11 @@ impl Change {
         privileges: Privileges,
     ) -> SqlResult<()> {
         for to in &self.grantees {
+            let privileges = if to == owner {
+                self.within_version(privileges)
+            } else {
+                privileges
+            };
             if !self.is_grant {
                 listed.revoke(to, Some(by), privileges, self.is_option);
                 if listed.revoke_dependent(owner) && !self.is_cascade {
@@ -299,9 +319,16 @@ impl Ddl<'_> {
             }
             role => self.role_named(role),
         };
+        let grantees = grantees.iter().map(grantee).collect::<SqlResult<_>>()?;
+        let named = named_privileges(privileges, on_relations)?;
+        if named.is_some_and(|named| named.has(Privilege::Maintain)) {
+            self.run
+                .require_feature(Feature::NewerSql, "the privilege MAINTAIN")?;
+        }
         Ok(Change {
-            grantees: grantees.iter().map(grantee).collect::<SqlResult<_>>()?,
-            privileges: named_privileges(privileges, on_relations)?,
+            grantees,
+            privileges: named,
+            version: self.catalog.postgres_version(),
             columns: column_changes(privileges)?,
             is_grant: *is_grant,
             is_option: *grant_option,

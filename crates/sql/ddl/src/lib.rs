@@ -210,6 +210,8 @@ impl<'a> Ddl<'a> {
         }
         Box::pin(ddl.follow_types()).await?;
         Box::pin(ddl.republish_partitions()).await?;
+        Box::pin(ddl.complete_not_nulls()).await?;
+        ddl.check_virtual_columns()?;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
         ddl.store(Some(tree)).await?;

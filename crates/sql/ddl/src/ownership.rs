@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
-use meridian_sql_ir::privileges::{Privilege, Protected, owns, refusal, require, require_owner};
+use meridian_sql_ir::privileges::{Privilege, Protected, denied, may, owns, refusal, require, require_owner};
 use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::{ObjectKind, QualifiedName};
 use meridian_sql_pg_catalog::{builtins, names};
@@ -169,6 +169,30 @@ impl Ddl<'_> {
     pub(super) fn owned_oid(&self, name: &QualifiedName) -> SqlResult<Oid> {
         let oid = self.relation_named(name)?;
         self.require_owner(oid)?;
+        Ok(oid)
+    }
+
+    /// The relation with this name, for whose table the user must have MAINTAIN.
+    pub(super) fn maintained_oid(&self, name: &QualifiedName) -> SqlResult<Oid> {
+        let oid = self.relation_named(name)?;
+        let table = self.catalog.index(oid).map_or(oid, |(table, _)| table.oid);
+        match self
+            .catalog
+            .object(table)
+            .filter(|object| object.as_table().is_some())
+        {
+            Some(object)
+                if may(
+                    &self.context.roles,
+                    &self.context.user,
+                    object,
+                    Privilege::Maintain,
+                ) => {}
+            Some(object) if self.context.postgres_version.is_18() => {
+                return Err(denied(self.context, object, Privilege::Maintain));
+            }
+            _ => self.require_owner(oid)?,
+        }
         Ok(oid)
     }
 

@@ -23,7 +23,7 @@ use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast::RoleStatement;
 use meridian_sql_types::error::state;
-use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
+use meridian_sql_types::roles::{MAINTAIN, READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
 use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -83,6 +83,16 @@ impl<'a> Ddl<'a> {
             {
                 self.run
                     .require_feature(Feature::MonitoringRoles, &format!("the role {newer}"))?;
+            }
+        }
+        for role in edit.roles.all() {
+            if !role.options.is_empty() {
+                self.run
+                    .require_feature(Feature::NewerSql, "INHERIT or SET for a membership")?;
+            }
+            if role.member_of.iter().any(|of| of == MAINTAIN) {
+                self.run
+                    .require_feature(Feature::NewerSql, "the role pg_maintain")?;
             }
         }
         // Nanoseconds since 1970, as those of kv-cli.

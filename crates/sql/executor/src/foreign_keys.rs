@@ -133,7 +133,8 @@ pub(super) fn resolve(catalog: &Catalog, (table, key): (Oid, Oid)) -> Option<(&T
 
 /// Whether a foreign key applies to the session's changes of a table.
 pub(super) fn is_enforced(table: &Table, key: &ForeignKey, env: &Env) -> bool {
-    !table.disabled_keys.contains(&key.oid)
+    !key.is_not_enforced
+        && !table.disabled_keys.contains(&key.oid)
         && env.context.settings.text("session_replication_role") != "replica"
 }
 

@@ -1,7 +1,7 @@
 //! MERGE: gives each row of the join to the first clause that applies.
 //!
-//! Unless row triggers or routines can tell in which order the rows of a chunk are written, those
-//! of each command are written together. Their locks keep the order of the join.
+//! Unless row triggers, routines or RETURNING can tell in which order the rows of a chunk are
+//! written, those of each command are written together. Their locks keep the order of the join.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use meridian_sql_ir::logical::{MergeAction, MergeClause, PolicyStage};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use crate::chunks::CHUNK_BYTES;
 use crate::write::Results;
@@ -62,7 +62,7 @@ impl<'r> Writer<'r> {
     ) -> SqlResult<()> {
         let (run, env) = (self.run, Arc::clone(&self.env));
         run.freeze()?;
-        let is_single = self.fires_for_rows();
+        let is_single = self.fires_for_rows() || results.returned.is_some();
         let is_partitioned = self.table.is_partitioned();
         let mut merger = Merger {
             writer: self,
@@ -81,7 +81,7 @@ impl<'r> Writer<'r> {
             let rows;
             (rows, is_last) = chunks.next().await?;
             merger.writer.open_homes(&rows).await?;
-            let is_single = merger.writer.fires_for_rows();
+            let is_single = merger.writer.fires_for_rows() || merger.results.returned.is_some();
             for row in rows {
                 merger.take(row).await?;
                 if is_single || merger.held.bytes() >= 2 * CHUNK_BYTES {
@@ -126,6 +126,18 @@ impl<'m> Merger<'m, '_> {
             self.writer.env.clone(),
             self.writer.table.columns.len(),
         );
+        if self.results.returned.is_some() {
+            let command = match clause.action {
+                MergeAction::Insert => "INSERT",
+                MergeAction::Update => "UPDATE",
+                MergeAction::Delete | MergeAction::Nothing => "DELETE",
+            };
+            let others = row.iter().skip(width).take(self.results.others.saturating_sub(1));
+            self.results.suffix = [Datum::text(command)]
+                .into_iter()
+                .chain(others.cloned())
+                .collect();
+        }
         match clause.action {
             MergeAction::Nothing => {}
             MergeAction::Insert => {
@@ -193,16 +205,20 @@ impl<'m> Merger<'m, '_> {
 
     /// Writes first what frees unique keys.
     async fn write(&mut self) -> SqlResult<()> {
-        self.results.count += self.deleted.len() as u64;
         if !self.deleted.is_empty() {
-            self.writer.delete(&std::mem::take(&mut self.deleted)).await?;
+            let rows = std::mem::take(&mut self.deleted);
+            self.writer.delete(&rows).await?;
+            rows.into_iter()
+                .try_for_each(|row| self.results.add(|| row, self.writer))?;
         }
         if !self.updated.is_empty() {
             let mut changes = std::mem::take(&mut self.updated);
             self.writer
                 .update_or_move(&mut changes, &self.assigned, false, Some(self.results))
                 .await?;
-            self.results.count += changes.len() as u64;
+            changes
+                .into_iter()
+                .try_for_each(|(_, new)| self.results.add(|| new, self.writer))?;
         }
         if !self.inserted.is_empty() {
             let rows = std::mem::take(&mut self.inserted);

@@ -321,7 +321,7 @@ impl<'r> Writer<'r> {
     pub(crate) fn check_constraints(&self, row: &Row) -> SqlResult<()> {
         self.run.require_storable(row)?;
         for (column, value) in self.table.columns.iter().zip(row.iter()) {
-            if column.not_null && value.is_null() {
+            if value.is_null() && column.refuses_null() {
                 let what = format!(
                     "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
                     column.name, self.table.name

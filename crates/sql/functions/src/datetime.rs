@@ -9,7 +9,7 @@
 //! | `template`, `format`, `scan` | `to_char`, `to_date`, `to_timestamp` |
 
 pub mod arithmetic;
-mod clock;
+pub(crate) mod clock;
 mod format;
 mod make;
 mod parts;

@@ -8,6 +8,7 @@
 //! | `build` | JSON of other values |
 //! | `collect` | aggregates |
 //! | `path` | jsonpath |
+//! | [`sql`] | the constructors and predicates of SQL/JSON |
 
 mod args;
 mod build;
@@ -16,6 +17,7 @@ mod collect;
 mod lookup;
 mod path;
 mod plain;
+pub mod sql;
 #[cfg(test)]
 mod tests;
 

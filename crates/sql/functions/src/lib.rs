@@ -22,6 +22,7 @@
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
 //! | `distances` | `<->` of `btree_gist` |
 //! | `network` | addresses of networks |
+//! | [`newer`] | the functions that PostgreSQL 16 to 18 have added |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
 //! | `support` | support functions of aggregates |
@@ -56,6 +57,7 @@ mod logarithms;
 mod math;
 mod money;
 mod network;
+pub mod newer;
 mod number_format;
 mod number_parse;
 mod number_pattern;

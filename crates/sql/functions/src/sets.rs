@@ -60,7 +60,7 @@ fn numerics(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
 }
 
 /// A series of timestamps of either type.
-fn timestamps(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
+pub(crate) fn timestamps(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let (start, stop, step) = (
         any(args, 0)?.clone(),
         any(args, 1)?.clone(),

@@ -21,6 +21,7 @@ mod patterns;
 mod queries;
 mod rank;
 mod rewrite;
+mod stems18;
 mod vectors;
 
 pub use dictionaries::{has_stop_words, language, mapping};
@@ -191,12 +192,17 @@ pub(crate) const FUNCTIONS: &[&[Function]] = &[
         Function::new("tsquery_phrase", &[QUERY, QUERY], QUERY, queries::phrase),
         Function::new("tsquery_phrase", &[QUERY, QUERY, INT4], QUERY, queries::phrase),
         Function::new("ts_rewrite", &[QUERY, QUERY, QUERY], QUERY, queries::rewrite),
-        Function::new("ts_lexize", &[Oid::REGDICTIONARY, TEXT], TEXTS, |_, args| {
-            let found = lexemes(args)?;
-            Ok(found.map_or(Datum::Null, |all| {
-                texts_of(all.iter().map(|lexeme| Some(lexeme.as_str())))
-            }))
-        }),
+        Function::new(
+            "ts_lexize",
+            &[Oid::REGDICTIONARY, TEXT],
+            TEXTS,
+            |context, args| {
+                let found = lexemes(context, args)?;
+                Ok(found.map_or(Datum::Null, |all| {
+                    texts_of(all.iter().map(|lexeme| Some(lexeme.as_str())))
+                }))
+            },
+        ),
         Function::new("get_current_ts_config", &[], CONFIG, |context, _| {
             inspection::current_configuration(context).map(Datum::Oid)
         })

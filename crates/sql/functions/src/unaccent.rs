@@ -41,8 +41,8 @@ pub const FUNCTIONS: &[Function] = &[
         "unaccent",
         &[Oid::REGDICTIONARY, Oid::TEXT],
         Oid::TEXT,
-        |_, args| {
-            let first = lexemes(args)?.and_then(|all| all.into_iter().next());
+        |context, args| {
+            let first = lexemes(context, args)?.and_then(|all| all.into_iter().next());
             Ok(first.map_or(any(args, 1)?.clone(), Datum::text))
         },
     )

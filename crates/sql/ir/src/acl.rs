@@ -45,11 +45,13 @@ pub enum Privilege {
     Connect,
     /// Call a function or procedure.
     Execute,
+    /// VACUUM, ANALYZE, CLUSTER, REINDEX, REFRESH and LOCK.
+    Maintain,
 }
 
 impl Privilege {
     /// All privileges, with the letters that PostgreSQL uses for them, in its order.
-    const ALL: [(Self, char, &'static str); 12] = [
+    const ALL: [(Self, char, &'static str); 13] = [
         (Self::Insert, 'a', "INSERT"),
         (Self::Select, 'r', "SELECT"),
         (Self::Update, 'w', "UPDATE"),
@@ -62,6 +64,7 @@ impl Privilege {
         (Self::Create, 'C', "CREATE"),
         (Self::Temporary, 'T', "TEMPORARY"),
         (Self::Connect, 'c', "CONNECT"),
+        (Self::Maintain, 'm', "MAINTAIN"),
     ];
 
     /// The privilege with this name.
@@ -312,10 +315,10 @@ pub fn refusal(context: &Context, what: String) -> SqlError {
     SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
 }
 
-/// Refuses to give something to a role of which the user is no member.
+/// Refuses to give something to a role that the user may not become.
 pub fn require_member(context: &Context, role: &str) -> SqlResult<()> {
     let (roles, user) = (&context.roles, &context.user);
-    match roles.is_superuser(user) || roles.is_member(user, role) {
+    match roles.is_superuser(user) || roles.may_become(user, role) {
         true => Ok(()),
         false => Err(refusal(context, format!("must be member of role \"{role}\""))),
     }

@@ -54,7 +54,7 @@ pub use basis::Basis;
 pub use change_log::log_changes;
 pub use column::{Column, Identity, stored_name};
 pub use compatibility::{Compatibility, TableWrites, WrittenBy};
-pub use constraint::{Action, Check, ForeignKey};
+pub use constraint::{Action, Check, ForeignKey, NotNull};
 pub use databases::Database;
 pub use definitions::*;
 pub(crate) use index::split_covering;
@@ -84,6 +84,7 @@ pub use values::Completion;
 pub use view::View;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::version::PostgresVersion;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
@@ -187,6 +188,11 @@ impl Catalog {
             database,
             ..Self::default()
         }
+    }
+
+    /// The version of PostgreSQL that its database presents.
+    pub fn postgres_version(&self) -> PostgresVersion {
+        self.database.postgres_version()
     }
 
     /// Replaces the record of its database.

@@ -141,6 +141,9 @@ pub struct Descriptor {
     pub is_ordered_set: bool,
     /// Whether only the engine can call it.
     pub is_internal: bool,
+    /// Whether PostgreSQL 15 lacks it. Databases of that version do not list it, and prefer a
+    /// user's routine of its name.
+    pub is_newer: bool,
     /// How it is computed.
     pub implementation: Implementation,
 }
@@ -182,6 +185,7 @@ impl Descriptor {
             comparison: None,
             is_ordered_set: false,
             is_internal: false,
+            is_newer: false,
             implementation,
         }
     }
@@ -295,6 +299,18 @@ impl Descriptor {
     pub const fn internal(mut self) -> Self {
         self.is_internal = true;
         self
+    }
+
+    /// The same, as a function of PostgreSQL 16 or later.
+    #[must_use]
+    pub const fn newer(mut self) -> Self {
+        self.is_newer = true;
+        self
+    }
+
+    /// Whether the database of a catalog lists it.
+    pub fn is_listed_in(&self, catalog: &crate::catalog::Catalog) -> bool {
+        !self.is_newer || catalog.postgres_version().is_18()
     }
 
     /// The same in another schema.

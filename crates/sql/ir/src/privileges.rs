@@ -49,6 +49,17 @@ pub fn require_owner(context: &Context, object: &Object) -> SqlResult<()> {
     Protected::object(object).require_owner(context)
 }
 
+/// Refuses users without MAINTAIN on a relation. Its owner has that unless it was revoked.
+pub fn require_maintain(context: &Context, object: &Object) -> SqlResult<()> {
+    if may(&context.roles, &context.user, object, Privilege::Maintain) {
+        return Ok(());
+    }
+    if !context.postgres_version.is_18() {
+        return require_owner(context, object);
+    }
+    Err(denied(context, object, Privilege::Maintain))
+}
+
 /// The error for a missing privilege.
 pub fn denied(context: &Context, object: &Object, privilege: Privilege) -> SqlError {
     Protected::object(object).denied(context, privilege)

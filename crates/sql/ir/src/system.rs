@@ -4,6 +4,7 @@
 
 mod keys;
 mod missing;
+pub mod revision;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -52,6 +53,8 @@ pub struct Relation {
     pub rows: fn(&Env, &Scope) -> SqlResult<Vec<Row>>,
     /// Computes them instead, for [`Needs::Waiting`].
     pub waiting_rows: Option<WaitingRows>,
+    /// If it is set, the rows come from another relation instead.
+    pub revision: Option<&'static revision::Revision>,
 }
 
 /// Records that a system relation shows, and that a cached catalog does not hold.
@@ -170,6 +173,8 @@ pub struct Builtins {
     /// Calls routines where nothing can wait. The engine sets it.
     pub call_detached: DetachedCall,
     relations: BTreeMap<Oid, BTreeMap<&'static str, &'static Relation>>,
+    /// The relations of `pg_catalog` and `information_schema` that are new or differ in version 18.
+    revised: BTreeMap<Oid, BTreeMap<&'static str, &'static Relation>>,
 }
 
 impl Builtins {
@@ -187,7 +192,41 @@ impl Builtins {
             read_identifier,
             call_detached: |_, _, _| Err(SqlError::internal("a routine was called without an engine")),
             relations,
+            revised: BTreeMap::new(),
         }
+    }
+
+    /// Adds the relations that are new or differ in version 18.
+    pub fn revise(&mut self, all: impl IntoIterator<Item = &'static Relation>) {
+        for relation in all {
+            self.revised
+                .entry(relation.schema)
+                .or_default()
+                .insert(relation.name, relation);
+        }
+    }
+
+    fn revised(&self, catalog: &Catalog, schema: Oid, name: &str) -> Option<&'static Relation> {
+        catalog.postgres_version().is_18().then_some(())?;
+        self.revised.get(&schema)?.get(name).copied()
+    }
+
+    /// The system relation with this name in a schema, as the database of a catalog has it.
+    pub fn relation_in(&self, catalog: &Catalog, schema: Oid, name: &str) -> Option<&'static Relation> {
+        self.revised(catalog, schema, name)
+            .or_else(|| self.relation(schema, name))
+    }
+
+    /// All system relations, as the database of a catalog has them.
+    pub fn relations_in<'a>(&'a self, catalog: &'a Catalog) -> impl Iterator<Item = &'static Relation> + 'a {
+        let kept = self
+            .relations()
+            .filter(|old| self.revised(catalog, old.schema, old.name).is_none());
+        kept.chain(self.all_revised().filter(|_| catalog.postgres_version().is_18()))
+    }
+
+    fn all_revised(&self) -> impl Iterator<Item = &'static Relation> {
+        self.revised.values().flat_map(BTreeMap::values).copied()
     }
 
     /// The system relation with this name in a schema.
@@ -219,7 +258,9 @@ impl Builtins {
 
     /// The system relation with this OID.
     pub fn relation_by_oid(&self, oid: Oid) -> Option<&'static Relation> {
-        self.relations().find(|relation| relation.oid == oid.0)
+        self.relations()
+            .chain(self.all_revised())
+            .find(|relation| relation.oid == oid.0)
     }
 
     /// All system relations, by schema and name.

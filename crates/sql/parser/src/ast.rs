@@ -10,6 +10,7 @@
 
 mod dml;
 mod expr;
+mod json;
 mod names;
 mod objects;
 mod operators_and_casts;
@@ -31,6 +32,7 @@ use meridian_sql_types::stack::with_stack;
 
 pub use dml::*;
 pub use expr::*;
+pub use json::*;
 pub use meridian_sql_types::clauses::*;
 pub use names::*;
 pub use objects::*;

@@ -309,12 +309,54 @@ impl<'a> Lexer<'a> {
         self.skip_while(|byte| byte.is_ascii_digit() || is_legacy && matches!(byte, b'_' | b'L'));
     }
 
+    /// Digits, of which each may have one underscore before it.
+    fn skip_grouped_digits(&mut self, radix: u32) {
+        let is_digit = |byte: u8| char::from(byte).is_digit(radix);
+        if radix == 10 {
+            self.skip_digits();
+        }
+        loop {
+            self.offset += match self.rest() {
+                [byte, ..] if is_digit(*byte) => 1,
+                [b'_', byte, ..] if is_digit(*byte) => 2,
+                _ => return,
+            };
+        }
+    }
+
+    /// An integer with the prefix `0x`, `0o` or `0b`, as its decimal digits.
+    fn prefixed_integer(&mut self, junk: &str) -> SqlResult<Option<Token<'a>>> {
+        let (radix, kind) = match self.rest() {
+            _ if self.is_legacy => return Ok(None),
+            [b'0', b'x' | b'X', ..] => (16, "hexadecimal"),
+            [b'0', b'o' | b'O', ..] => (8, "octal"),
+            [b'0', b'b' | b'B', ..] => (2, "binary"),
+            _ => return Ok(None),
+        };
+        self.offset += 2;
+        self.skip_grouped_digits(radix);
+        self.refuse_junk(junk)?;
+        let digits = self.since(self.start + 2).replace('_', "");
+        if digits.is_empty() || self.rest().first().is_some_and(u8::is_ascii_digit) {
+            return Err(self.error_since(self.start, &format!("invalid {kind} integer")));
+        }
+        let value = u128::from_str_radix(&digits, radix);
+        let value =
+            value.map_err(|_| SqlError::unsupported(format!("a {kind} literal of more than 128 bits")))?;
+        Ok(Some(self.valued(Kind::Number, value.to_string().into())))
+    }
+
     fn number(&mut self) -> SqlResult<Token<'a>> {
         const JUNK: &str = "trailing junk after numeric literal";
-        self.skip_digits();
+        if let Some(token) = self.prefixed_integer(JUNK)? {
+            return Ok(token);
+        }
+        self.skip_grouped_digits(10);
         if self.rest().starts_with(b".") && !self.rest().starts_with(b"..") {
             self.offset += 1;
-            self.skip_digits();
+            if self.is_legacy || !self.rest().starts_with(b"_") {
+                self.skip_grouped_digits(10);
+            }
         }
         match self.rest() {
             [b'e' | b'E', b'0'..=b'9', ..] | [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] => {
@@ -328,7 +370,7 @@ impl<'a> Lexer<'a> {
             _ => {}
         }
         self.refuse_junk(JUNK)?;
-        let digits = match self.is_legacy {
+        let digits = match self.is_legacy || self.since(self.start).contains('_') {
             true => self.since(self.start).replace(['_', 'L'], "").into(),
             false => self.since(self.start).into(),
         };

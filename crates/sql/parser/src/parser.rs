@@ -13,6 +13,7 @@ mod dml;
 mod explicit_operators;
 mod expr;
 mod from;
+mod json;
 mod names;
 mod objects;
 mod operators_and_casts;

@@ -26,7 +26,7 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     defaclnamespace: oid = if schema.oid == PG_CATALOG { NO_OID } else { schema.oid },
     defaclobjtype: char = letter,
     defaclacl: aclitem_array =
-        items(&schema.default_acl(class, owner).renamed(owner, shown_owner(env, owner)).0),
+        items(&presented(env, schema.default_acl(class, owner), owner, shown_owner(env, owner))),
 }];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
@@ -51,8 +51,16 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// A complete ACL as text, with the name under which its owner is shown.
-pub(super) fn shown(object: Protected<'_>, owner: &str) -> Vec<String> {
-    items(&object.listed().renamed(object.owner, owner).0)
+pub(super) fn shown(env: &Env, object: Protected<'_>, owner: &str) -> Vec<String> {
+    items(&presented(env, object.listed(), object.owner, owner))
+}
+
+/// The entries of a list with another name for its owner, whose MAINTAIN version 15 does not show.
+fn presented(env: &Env, mut acl: Acl, owner: &str, name: &str) -> Vec<Granted> {
+    if !env.context.postgres_version.is_18() {
+        acl.revoke(owner, None, [Privilege::Maintain].into_iter().collect(), false);
+    }
+    acl.renamed(owner, name).0
 }
 
 fn items(entries: &[Granted]) -> Vec<String> {
@@ -62,7 +70,7 @@ fn items(entries: &[Granted]) -> Vec<String> {
 /// The complete ACL of an object.
 pub(super) fn entries(env: &Env, object: &Object) -> Vec<Granted> {
     let (acl, owner) = (Protected::object(object).listed(), object.owner());
-    acl.renamed(owner, shown_owner(env, owner)).0
+    presented(env, acl, owner, shown_owner(env, owner))
 }
 
 /// The ACL of an object, unless it is the default.
@@ -87,7 +95,7 @@ pub(super) fn of_column(env: &Env, relation: Oid, column: &Column) -> Option<Vec
 /// The same for a database.
 pub(super) fn of_database(env: &Env, database: &Database) -> Option<Vec<String>> {
     let found = Protected::database(database);
-    (!found.is_default()).then(|| shown(found, super::databases::owner(env, database)))
+    (!found.is_default()).then(|| shown(env, found, super::databases::owner(env, database)))
 }
 
 /// The rows of `pg_default_acl`: a schema, an owner, a class and its letter; and their OIDs.
@@ -141,7 +149,10 @@ fn default_list(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     };
     Ok(Datum::array(
         Oid::ACLITEM,
-        items(&list.0).into_iter().map(Datum::text).collect(),
+        items(&presented(env, list, &owner, &owner))
+            .into_iter()
+            .map(Datum::text)
+            .collect(),
     ))
 }
 

@@ -59,7 +59,7 @@ fn changed(env: &Env, object: BuiltIn<'_>) -> Option<Vec<String>> {
     let list = object
         .changed_acl(&env.catalog)
         .filter(|list| **list != object.initial_acl())?;
-    Some(shown(object.protected(list), bootstrap_user(&env.context)))
+    Some(shown(env, object.protected(list), bootstrap_user(&env.context)))
 }
 
 pub(super) fn of_function(env: &Env, function: Option<&Descriptor>) -> Option<Vec<String>> {
@@ -77,7 +77,7 @@ pub(super) fn of_relation(env: &Env, oid: Oid) -> Option<Vec<String>> {
 
 /// The list of `pg_catalog` or `information_schema`.
 pub(super) fn of_schema(env: &Env, schema: &Object) -> Option<Vec<String>> {
-    initial_of_schema(env, schema).map(|_| shown(Protected::object(schema), schema_owner(env, schema)))
+    initial_of_schema(env, schema).map(|_| shown(env, Protected::object(schema), schema_owner(env, schema)))
 }
 
 /// The initial list of a built-in schema, if it has another one now.
@@ -93,7 +93,8 @@ fn initial_of_schema(env: &Env, schema: &Object) -> Option<Vec<String>> {
                 .map(|entry| entry.to),
         )
     };
-    (users(initial) != users(schema)).then(|| shown(Protected::object(initial), schema_owner(env, schema)))
+    (users(initial) != users(schema))
+        .then(|| shown(env, Protected::object(initial), schema_owner(env, schema)))
 }
 
 /// The catalog, the OID and the initial list of each object whose list has changed.
@@ -122,6 +123,7 @@ fn initial_lists(env: &Env) -> Vec<(Oid, Oid, Vec<String>)> {
                 class,
                 oid,
                 shown(
+                    env,
                     object.protected(&object.initial_acl()),
                     bootstrap_user(&env.context),
                 ),

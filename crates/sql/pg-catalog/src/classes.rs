@@ -237,7 +237,7 @@ pub(super) enum Source<'a> {
 pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
     let stored = scope.objects(&env.catalog).flat_map(|object| of_object(object));
     let system = builtins()
-        .relations()
+        .relations_in(&env.catalog)
         .filter(|relation| ![SYS, MERIDIAN].contains(&relation.schema) && scope.has(Oid(relation.oid)));
     stored.chain(system.map(|found| Entry {
         oid: Oid(found.oid),

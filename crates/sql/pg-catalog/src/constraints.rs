@@ -3,7 +3,8 @@
 use std::sync::LazyLock;
 
 use meridian_sql_ir::catalog::{
-    Action, Catalog, Check, DomainCheck, ForeignKey, Index, Object, PG_CATALOG, Table, UserType,
+    Action, Catalog, Check, Column, DomainCheck, ForeignKey, Index, NotNull, Object, PG_CATALOG, Table,
+    UserType,
 };
 use meridian_sql_ir::expr::{Env, Kind};
 use meridian_sql_ir::function::Descriptor;
@@ -29,15 +30,15 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     |env, scope| for constraint in scope.objects(&env.catalog).flat_map(|object| of_object(object));
     oid: oid = constraint.oid,
     conname: name = constraint.name,
-    connamespace: oid = constraint.domain().map_or(constraint.table.schema, |(domain, _)| domain.schema),
+    connamespace: oid = constraint.of_type().map_or(constraint.table.schema, |domain| domain.schema),
     contype: char = constraint.kind().0,
     condeferrable: bool = constraint.initially_deferred().is_some(),
     condeferred: bool = constraint.initially_deferred() == Some(true),
     convalidated: bool = constraint.is_validated(),
     conrelid: oid = constraint.table.oid,
-    contypid: oid = constraint.domain().map_or(NO_OID, |(domain, _)| domain.oid),
+    contypid: oid = constraint.of_type().map_or(NO_OID, |domain| domain.oid),
     conindid: oid = constraint.index(env).map_or(NO_OID, |index| index.oid),
-    conparentid: oid = constraint.parent(env).filter(|_| constraint.check().is_none()).unwrap_or(NO_OID),
+    conparentid: oid = constraint.parent(env).filter(|_| !constraint.is_check()).unwrap_or(NO_OID),
     confrelid: oid = constraint.foreign_key().map_or(NO_OID, |key| key.to),
     confupdtype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_update).0),
     confdeltype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_delete).0),
@@ -84,6 +85,8 @@ enum Source<'a> {
     ForeignKey(&'a ForeignKey),
     Trigger,
     Domain(&'a UserType, &'a DomainCheck),
+    NotNull(&'a Column, &'a NotNull),
+    DomainNotNull(&'a UserType),
 }
 
 /// The table of the constraints of domains. Its OID is 0.
@@ -98,7 +101,21 @@ fn of_object(object: &Object) -> impl Iterator<Item = Constraint<'_>> {
             source: Source::Domain(domain, check),
         })
     });
-    object.as_table().into_iter().flat_map(of_table).chain(of_domain)
+    let not_null = object.as_type().and_then(|domain| {
+        let found = domain.as_domain()?.not_null_constraint.as_ref()?;
+        Some(Constraint {
+            table: &NO_TABLE,
+            oid: found.oid,
+            name: &found.name,
+            source: Source::DomainNotNull(domain),
+        })
+    });
+    object
+        .as_table()
+        .into_iter()
+        .flat_map(of_table)
+        .chain(of_domain)
+        .chain(not_null)
 }
 
 pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
@@ -115,6 +132,11 @@ pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
         .map(|key| (key.oid, &key.name, Source::ForeignKey(key)));
     keys.chain(checks)
         .chain(foreign)
+        .chain(
+            table
+                .not_nulls()
+                .map(|(column, found)| (found.oid, &found.name, Source::NotNull(column, found))),
+        )
         .chain(
             table
                 .trigger_constraints()
@@ -136,13 +158,44 @@ impl<'a> Constraint<'a> {
             Source::Key { .. } if self.is_exclusion() => ("x", "EXCLUDE"),
             Source::Key { .. } => ("u", "UNIQUE"),
             Source::Check(_) | Source::Domain(..) => ("c", "CHECK"),
+            Source::NotNull(..) | Source::DomainNotNull(_) => ("n", "NOT NULL"),
             Source::ForeignKey(_) => ("f", "FOREIGN KEY"),
             Source::Trigger => ("t", "TRIGGER"),
         }
     }
 
     pub(super) fn is_exclusion(&self) -> bool {
-        matches!(self.source, Source::Key { index, .. } if index.is_exclusion())
+        matches!(self.source, Source::Key { index, .. } if index.is_exclusion() && !index.is_temporal)
+    }
+
+    /// Whether it has WITHOUT OVERLAPS.
+    pub(super) fn is_temporal(&self) -> bool {
+        matches!(self.source, Source::Key { index, .. } if index.is_temporal)
+    }
+
+    pub(super) fn is_enforced(&self) -> bool {
+        self.check().is_none_or(|check| !check.is_not_enforced)
+            && self.foreign_key().is_none_or(|key| !key.is_not_enforced)
+    }
+
+    /// Whether it is a CHECK or NOT NULL constraint of a table, which the standard counts as one.
+    pub(super) fn is_check(&self) -> bool {
+        matches!(self.source, Source::Check(_) | Source::NotNull(..))
+    }
+
+    /// The column of a NOT NULL constraint.
+    pub(super) fn required_column(&self) -> Option<&'a Column> {
+        match self.source {
+            Source::NotNull(column, _) => Some(column),
+            _ => None,
+        }
+    }
+
+    fn of_type(&self) -> Option<&'a UserType> {
+        match self.source {
+            Source::Domain(domain, _) | Source::DomainNotNull(domain) => Some(domain),
+            _ => None,
+        }
     }
 
     /// The constraint of a partitioned table for which it stands in a partition.
@@ -157,7 +210,8 @@ impl<'a> Constraint<'a> {
     fn is_no_inherit(&self, env: &Env) -> bool {
         match self.source {
             Source::Check(check) => check.is_no_inherit,
-            Source::Domain(..) => false,
+            Source::NotNull(_, found) => found.is_no_inherit,
+            Source::Domain(..) | Source::DomainNotNull(_) => false,
             Source::ForeignKey(_) if self.table.is_partitioned() => false,
             Source::Key { .. } | Source::ForeignKey(_) | Source::Trigger => self.parent(env).is_none(),
         }
@@ -165,7 +219,7 @@ impl<'a> Constraint<'a> {
 
     /// The operators of an exclusion constraint.
     fn operators(&self, env: &'a Env) -> Option<Vec<Oid>> {
-        self.is_exclusion().then_some(())?;
+        (self.is_exclusion() || self.is_temporal()).then_some(())?;
         let index = self.index(env)?;
         let classes = super::indexes::operator_classes(env, self.table, index);
         let operators = classes.into_iter().zip(&index.exclusion).map(|(class, symbol)| {
@@ -201,7 +255,11 @@ impl<'a> Constraint<'a> {
         match self.source {
             Source::Key { index, .. } => Some(index),
             Source::ForeignKey(key) => referenced_index(&env.catalog, key),
-            Source::Check(_) | Source::Trigger | Source::Domain(..) => None,
+            Source::Check(_)
+            | Source::Trigger
+            | Source::Domain(..)
+            | Source::NotNull(..)
+            | Source::DomainNotNull(_) => None,
         }
     }
 
@@ -214,6 +272,7 @@ impl<'a> Constraint<'a> {
         self.check().is_none_or(|check| !check.is_unchecked)
             && self.domain().is_none_or(|(_, check)| !check.is_unchecked)
             && self.foreign_key().is_none_or(|key| !key.is_unchecked)
+            && self.required_column().is_none_or(|column| column.not_null)
     }
 
     pub(super) fn columns(&self, env: &Env) -> Vec<u32> {
@@ -222,14 +281,15 @@ impl<'a> Constraint<'a> {
             Source::ForeignKey(key) => key.columns.clone(),
             Source::Trigger => Vec::new(),
             Source::Check(check) => columns_read(env, self.table, &check.condition),
-            Source::Domain(..) => Vec::new(),
+            Source::NotNull(column, _) => vec![column.id],
+            Source::Domain(..) | Source::DomainNotNull(_) => Vec::new(),
         }
     }
 
     /// Its definition after the keywords.
     pub(super) fn clauses(&self, env: &Env, is_pretty: bool) -> String {
         let mut text = match self.source {
-            Source::Key { index, .. } if index.is_exclusion() => {
+            Source::Key { index, .. } if self.is_exclusion() => {
                 super::indexes::clauses(env, self.table, index, &index.exclusion, is_pretty)
             }
             Source::Key { index, .. } => {
@@ -239,8 +299,13 @@ impl<'a> Constraint<'a> {
                     ""
                 };
                 let columns = names::column_list(env, self.table, &index.column_ids());
+                let period = if index.is_temporal {
+                    " WITHOUT OVERLAPS"
+                } else {
+                    ""
+                };
                 format!(
-                    "{nulls}({columns}){}",
+                    "{nulls}({columns}{period}){}",
                     super::indexes::include_clause(env, self.table, index)
                 )
             }
@@ -250,7 +315,10 @@ impl<'a> Constraint<'a> {
                 format!("({condition}){inherit}")
             }
             Source::ForeignKey(key) => references(env, self.table, key),
-            Source::Trigger => String::new(),
+            Source::NotNull(column, found) => {
+                names::quoted(env, &column.name) + if found.is_no_inherit { " NO INHERIT" } else { "" }
+            }
+            Source::Trigger | Source::DomainNotNull(_) => String::new(),
             Source::Domain(domain, check) => {
                 format!("({})", shown_check(env, domain, &check.condition, is_pretty))
             }
@@ -260,7 +328,11 @@ impl<'a> Constraint<'a> {
             Some(false) => " DEFERRABLE",
             Some(true) => " DEFERRABLE INITIALLY DEFERRED",
         };
-        text + if self.is_validated() { "" } else { " NOT VALID" }
+        text + match (self.is_enforced(), self.is_validated()) {
+            (false, _) => " NOT ENFORCED",
+            (true, false) => " NOT VALID",
+            (true, true) => "",
+        }
     }
 }
 

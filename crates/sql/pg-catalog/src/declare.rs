@@ -114,6 +114,7 @@ macro_rules! relation {
                 keys: &[],
                 rows: $rows,
                 waiting_rows: None,
+                revision: None,
             }
         }
     };

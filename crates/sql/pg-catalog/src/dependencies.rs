@@ -356,6 +356,10 @@ impl Collector<'_> {
             used.push((table.oid, 0));
             self.uses(Target::Constraint(table.oid, check.oid), &used, Kind::Automatic);
         }
+        for (column, found) in table.not_nulls() {
+            let own = Target::Constraint(table.oid, found.oid);
+            self.add(own, Target::Column(table.oid, column.id), Kind::Automatic);
+        }
         for key in &table.foreign_keys {
             let own = Target::Constraint(table.oid, key.oid);
             for (from, to) in key.columns.iter().zip(&key.to_columns) {

@@ -75,10 +75,11 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     .volatile(),
     // The engine does not know the network. NULL is also the answer over a Unix socket.
     Descriptor::catalog("inet_server_addr", &[], Oid::INET, |_, _| Ok(Datum::Null)),
-    Descriptor::catalog("version", &[], Oid::TEXT, |_, _| {
+    Descriptor::catalog("version", &[], Oid::TEXT, |env, _| {
+        let major = env.context.postgres_version.major();
         let (version, machine) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
         Ok(Datum::text(format!(
-            "PostgreSQL 15.0 (Meridian {version}) on {machine}, 64-bit"
+            "PostgreSQL {major}.0 (Meridian {version}) on {machine}, 64-bit"
         )))
     }),
     // Every node accepts writes.

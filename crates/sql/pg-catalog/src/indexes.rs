@@ -24,7 +24,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         indrelid: oid = table.oid,
         indnatts: int2 = index.columns.len() + index.included.len(),
         indnkeyatts: int2 = index.columns.len(),
-        indisunique: bool = index.is_declared_unique(),
+        indisunique: bool = index.is_declared_unique() || index.is_temporal,
         indnullsnotdistinct: bool = index.nulls_not_distinct,
         indisprimary: bool = table.primary_key().is_some_and(|primary| primary.oid == index.oid),
         indisexclusion: bool = index.is_exclusion(),
@@ -256,7 +256,11 @@ fn create_statement(env: &Env, table: &Table, index: &Index, is_pretty: bool) ->
     let on = names::relation_name(env, table.oid)
         .filter(|_| is_pretty)
         .unwrap_or_else(|| names::qualified(env, table.schema, &table.name));
-    let unique = if index.is_declared_unique() { "UNIQUE " } else { "" };
+    let unique = if index.is_declared_unique() || index.is_temporal {
+        "UNIQUE "
+    } else {
+        ""
+    };
     let only = if table.is_partitioned() { "ONLY " } else { "" };
     let clauses = clauses(env, table, index, &[], is_pretty);
     format!(

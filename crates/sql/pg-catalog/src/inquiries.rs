@@ -264,7 +264,8 @@ fn has_role(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         match upper.split_once(" WITH ").unwrap_or((&upper, "")) {
             ("USAGE", "") => has |= env.context.roles.has(user, of),
             ("MEMBER", "") => has |= env.context.roles.is_member(user, of),
-            ("MEMBER" | "USAGE", "ADMIN OPTION" | "GRANT OPTION") => {
+            ("SET", "") => has |= env.context.roles.may_become(user, of),
+            ("MEMBER" | "USAGE" | "SET", "ADMIN OPTION" | "GRANT OPTION") => {
                 has |= env.context.roles.is_admin(user, of)
             }
             _ => return Err(inquiry::unrecognized(text)),

@@ -149,7 +149,7 @@ pub(super) fn owners(catalog: &Catalog, oid: Oid) -> impl Iterator<Item = Oid> {
 /// The objects and system relations that have the wanted names, or whose indexes do.
 fn named(catalog: &Catalog, wanted: &Wanted) -> Vec<Oid> {
     let system = builtins()
-        .relations()
+        .relations_in(catalog)
         .filter(|relation| wanted.has_name(relation.name));
     let mut oids: Vec<Oid> = system.map(|relation| Oid(relation.oid)).collect();
     let relations = wanted.relations(catalog).into_iter();

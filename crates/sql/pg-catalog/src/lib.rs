@@ -48,6 +48,7 @@ mod subscriptions;
 mod text_search;
 pub mod triggers;
 mod types;
+pub mod version18;
 pub mod views;
 
 use std::sync::{Arc, OnceLock};
@@ -141,6 +142,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         text_search::FUNCTIONS,
         triggers::FUNCTIONS,
         types::FUNCTIONS,
+        version18::FUNCTIONS,
         information_schema::columns::FUNCTIONS,
     ];
     topics

@@ -136,7 +136,9 @@ pub(super) fn schemas(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Ve
 }
 
 pub(super) fn relation_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
-    let system = builtins().relation(schema, name).map(|found| Oid(found.oid));
+    let system = builtins()
+        .relation_in(catalog, schema, name)
+        .map(|found| Oid(found.oid));
     system.or_else(|| catalog.relation_in(schema, name))
 }
 

@@ -196,6 +196,7 @@ pub(super) fn listed(env: &Env) -> impl Iterator<Item = Listed<'_>> {
     let routines = env.catalog.routines();
     let routines = routines.filter(|found| found.notation.is_none());
     all()
+        .filter(|found| found.is_listed_in(&env.catalog))
         .map(Listed::of_built_in)
         .chain(routines.map(|found| Listed::of_routine(found)))
 }

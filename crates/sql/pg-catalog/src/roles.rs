@@ -9,7 +9,7 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, bootstrap_user, role_name, role_oid};
 use meridian_sql_ir::privileges::{Acl, DATABASE_OWNER, Protected};
 use meridian_sql_ir::system::{Needs, Relation};
-use meridian_sql_types::roles::{MONITOR, PREDEFINED, Role};
+use meridian_sql_types::roles::{MAINTAIN, MONITOR, PREDEFINED, Role};
 use meridian_sql_types::{Datum, Oid};
 
 use crate::acl;
@@ -133,6 +133,10 @@ pub(super) fn all(env: &Env) -> Vec<Role> {
     let (roles, bootstrap) = (&env.context.roles, bootstrap_user(&env.context));
     let (mut first, mut others) = (None, BTreeSet::from([DATABASE_OWNER]));
     others.extend(PREDEFINED.map(|(name, _)| name));
+    // Version 15 lacks this role, but its members must find it.
+    if !env.context.postgres_version.is_18() && memberships(env).all(|(_, role)| role != MAINTAIN) {
+        others.remove(MAINTAIN);
+    }
     if roles.is_open() {
         // Every other name is a superuser here. Those with settings are listed, so that joins find
         // them.

@@ -18,7 +18,10 @@ pub(super) fn is_visible(env: &Env, routine: &Routine) -> bool {
     let (path, inputs) = (search_path(env), routine.input_types());
     let binder = names::binder(&names::lookup(env, &path));
     let found = binder.find_routine(&QualifiedName::new(None, &routine.name), &inputs);
-    let is_hidden = builtins().functions.exact(&routine.name, &inputs).is_some();
+    let is_hidden = builtins()
+        .functions
+        .exact(&routine.name, &inputs)
+        .is_some_and(|found| found.is_listed_in(&env.catalog));
     !is_hidden && found.is_ok_and(|found| found.oid == routine.oid)
 }
 

@@ -28,5 +28,6 @@ fn assemble() -> Builtins {
         meridian_sql_pg_catalog::read_identifier,
     );
     builtins.call_detached = call_detached;
+    builtins.revise(meridian_sql_pg_catalog::version18::relations(&relations()));
     builtins
 }

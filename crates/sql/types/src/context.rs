@@ -16,6 +16,7 @@ pub use crate::settings::SettingRequest;
 use crate::settings::Settings;
 use crate::tally::Tally;
 use crate::types::datetime::style::{DateStyle, IntervalStyle};
+use crate::version::PostgresVersion;
 
 /// Tells the time, in microseconds since 2000-01-01 UTC.
 #[derive(Clone, Default)]
@@ -87,6 +88,8 @@ pub struct Context {
     pub directory: SharedDirectory,
     /// The name of the database.
     pub database: String,
+    /// The version of PostgreSQL that the database presents.
+    pub postgres_version: PostgresVersion,
     /// Whether the client has asked for `template1` instead.
     pub is_template: bool,
     /// The setting client_encoding.
@@ -173,6 +176,7 @@ impl Default for Context {
             roles: Arc::default(),
             directory: SharedDirectory::default(),
             database: "meridian".to_owned(),
+            postgres_version: PostgresVersion::default(),
             is_template: false,
             client_encoding: Charset::UTF8,
             bytea_escape: false,

@@ -27,6 +27,7 @@ pub mod types;
 pub mod unicode;
 pub mod value;
 pub mod variables;
+pub mod version;
 
 pub use context::Context;
 pub use error::{SqlError, SqlResult};

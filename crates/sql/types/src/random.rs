@@ -96,6 +96,23 @@ impl Random {
 
     /// `random()`: at least 0, and below 1.
     pub fn fraction(&self) -> f64 {
+        (self.bits() >> 12) as f64 / FRACTIONS as f64
+    }
+
+    /// A number from 0 to `max`, of which each is equally likely.
+    pub fn up_to(&self, max: u64) -> u64 {
+        if max == 0 {
+            return 0;
+        }
+        loop {
+            let drawn = self.bits() >> max.leading_zeros();
+            if drawn <= max {
+                return drawn;
+            }
+        }
+    }
+
+    fn bits(&self) -> u64 {
         let drawn = self.draw(Source::Generator, |state| {
             let (first, mixed) = (state[0], state[0] ^ state[1]);
             *state = [
@@ -104,7 +121,7 @@ impl Random {
             ];
             first.wrapping_mul(5).rotate_left(7).wrapping_mul(9).to_ne_bytes()
         });
-        (u64::from_ne_bytes(drawn) >> 12) as f64 / FRACTIONS as f64
+        u64::from_ne_bytes(drawn)
     }
 
     /// Unpredictable bytes.

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 pub use self::role::{
-    CHECKPOINT, MONITOR, PREDEFINED, READ_ALL_DATA, READ_ALL_SETTINGS, READ_ALL_STATS, Role, SIGNAL_BACKEND,
-    Verifier, WRITE_ALL_DATA, is_predefined,
+    CHECKPOINT, MAINTAIN, MONITOR, MembershipOptions, PREDEFINED, READ_ALL_DATA, READ_ALL_SETTINGS,
+    READ_ALL_STATS, Role, SIGNAL_BACKEND, Verifier, WRITE_ALL_DATA, is_predefined,
 };
 use crate::error::Refusal;
 use crate::{Context, SqlError, SqlResult};
@@ -211,9 +211,15 @@ impl Roles {
         user == role || self.direct(user).next().is_some() && self.inherited(user).contains(&role)
     }
 
-    /// Whether this user is `role` or a member of it, and so may become it.
+    /// Whether this user is `role` or a member of it.
     pub fn is_member(&self, user: &str, role: &str) -> bool {
         self.reachable(user).contains(&role)
+    }
+
+    /// Whether this user may become `role`, or give objects to it.
+    pub fn may_become(&self, user: &str, role: &str) -> bool {
+        let allows = |member: &Role, of: &str| !member.options_in(of).refuses_set;
+        self.transitive_closure(user, allows).contains(&role)
     }
 
     /// Whether this user may choose the members of `role`, without CREATEROLE.
@@ -224,21 +230,29 @@ impl Roles {
 
     /// The transitive closure: a user and the roles whose privileges it has, the nearest first.
     pub fn inherited<'a>(&'a self, user: &'a str) -> Vec<&'a str> {
-        self.transitive_closure(user, |name| self.get(name).is_none_or(|role| !role.is_noinherit))
+        self.transitive_closure(user, Role::inherits_from)
     }
 
-    /// A user and the roles that it may become, the nearest first.
+    /// A user and the roles of which it is a member, the nearest first.
     pub fn reachable<'a>(&'a self, user: &'a str) -> Vec<&'a str> {
-        self.transitive_closure(user, |_| true)
+        self.transitive_closure(user, |_, _| true)
     }
 
-    fn transitive_closure<'a>(&'a self, user: &'a str, follows: impl Fn(&str) -> bool) -> Vec<&'a str> {
+    fn transitive_closure<'a>(
+        &'a self,
+        user: &'a str,
+        follows: impl Fn(&Role, &str) -> bool,
+    ) -> Vec<&'a str> {
         let (mut all, mut seen, mut next) = (vec![user], BTreeSet::from([user]), 0);
         while let Some(member) = all.get(next).copied() {
             next += 1;
-            if follows(member) {
-                all.extend(self.direct(member).filter(|role| seen.insert(*role)));
-            }
+            let stored = self.get(member);
+            let is_followed = |role: &&str| stored.is_none_or(|stored| follows(stored, role));
+            all.extend(
+                self.direct(member)
+                    .filter(is_followed)
+                    .filter(|role| seen.insert(*role)),
+            );
         }
         all
     }

@@ -86,6 +86,12 @@ pub struct Membership {
     /// Whether the member may grant it to others.
     #[prost(bool, tag = "3")]
     pub has_admin_option: bool,
+    /// WITH INHERIT, if it was given.
+    #[prost(bool, optional, tag = "28")]
+    pub inherit: Option<bool>,
+    /// WITH SET FALSE
+    #[prost(bool, tag = "29")]
+    pub refuses_set: bool,
 }
 
 /// Everything about a user or role.

@@ -38,10 +38,6 @@ FROM (SELECT * FROM pg_database WHERE datname = current_database()) d, LATERAL (
         WHERE name IN ('lc_monetary', 'lc_numeric', 'lc_time') AND reset_val !~ '^(C|POSIX|en_US)([.]|$)'), 'note',
         'the source formats money, numbers or dates by a locale, but Meridian as in the locale C',
         'check the uses of money, to_char and to_number'),
-    (EXISTS (
-        SELECT FROM pg_class, aclexplode(CASE WHEN cardinality(relacl) > 0 THEN relacl END)
-        WHERE privilege_type = 'MAINTAIN' AND grantee <> relowner), 'note',
-        'Meridian lacks the privilege MAINTAIN', 'run ANALYZE, REINDEX and REFRESH as the owner'),
     (EXISTS (SELECT FROM pg_publication) OR EXISTS (SELECT subdbid FROM pg_subscription WHERE subdbid = d.oid),
         'note', 'publications and subscriptions are not copied', 'create them in Meridian after the cutover'),
     (current_setting('default_transaction_isolation') = 'read committed', 'note',

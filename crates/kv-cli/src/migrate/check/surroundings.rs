@@ -104,11 +104,7 @@ pub fn differences(all: &[Difference<'_>], is_dumped: bool) -> Vec<Finding> {
         match (member, found.source) {
             (Some((member, _)), _) if lacks(&format!("role {member}")) => {}
             (Some(_), Some(grant)) if is_dumped => {
-                let advice = if grant.ends_with("true") || grant.ends_with("false") {
-                    "Meridian has INHERIT only for whole roles, and always allows SET ROLE".to_owned()
-                } else {
-                    format!("run in Meridian: {grant}")
-                };
+                let advice = format!("run in Meridian: {grant}");
                 findings.push(Finding::unsupported(found.to_string(), advice));
             }
             _ if found.name.starts_with("triggers on ") => {

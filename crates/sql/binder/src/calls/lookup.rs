@@ -87,6 +87,7 @@ impl Binder<'_> {
         });
         let is_visible = |function: &&Descriptor| match schema {
             _ if function.is_operator || is_absent => false,
+            None if !function.is_listed_in(self.catalog) && self.has_own_routine(&name.name) => false,
             _ if self.is_lenient() => true,
             _ if function.is_internal => false,
             Some(schema) => {

@@ -221,7 +221,7 @@ fn filled(env: &Env, json: &Datum, shape: &(Record, Vec<(&str, Type)>), base: &D
     Ok(Datum::Record(empty.with_values(values)))
 }
 
-fn value_of(env: &Env, json: &Datum, ty: Type, base: &Datum) -> SqlResult<Datum> {
+pub(crate) fn value_of(env: &Env, json: &Datum, ty: Type, base: &Datum) -> SqlResult<Datum> {
     let (first, element) = (opening(json), env.catalog.element_type(ty.oid));
     match (first, element) {
         ('n', _) => return Ok(Datum::Null),

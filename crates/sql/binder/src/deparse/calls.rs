@@ -22,7 +22,11 @@ impl<'a> Deparser<'a> {
             filter,
             over,
             sql_syntax,
+            json: _,
         } = call;
+        if let Some(text) = self.json_call(expr, call) {
+            return Fragment::atom(text + &self.aggregate_clauses(filter.as_ref(), over.as_ref()));
+        }
         if let Some(text) = self.routine_call(expr, call) {
             return Fragment::atom(text);
         }
@@ -71,6 +75,11 @@ impl<'a> Deparser<'a> {
             text += &self.sort_clause(order_by);
         }
         text.push(')');
+        Fragment::atom(text + &self.aggregate_clauses(filter.as_ref(), over.as_ref()))
+    }
+
+    fn aggregate_clauses(&mut self, filter: Option<&ast::Expr>, over: Option<&Over>) -> String {
+        let mut text = String::new();
         if let Some(filter) = filter {
             text += &format!(" FILTER (WHERE {})", self.text(filter));
         }
@@ -79,7 +88,7 @@ impl<'a> Deparser<'a> {
             Some(Over::Named(name)) => text += &format!(" OVER {}", self.quoted(&name.value)),
             Some(Over::Window(window)) => text += &format!(" OVER {}", self.window(window)),
         }
-        Fragment::atom(text)
+        text
     }
 
     /// Where the arguments begin that are shown as one array.
@@ -231,6 +240,7 @@ impl<'a> Deparser<'a> {
             ("btrim" | "ltrim" | "rtrim", [value, characters]) => {
                 format!("TRIM({side} {} FROM {})", text(characters), text(value))
             }
+            ("timezone", [value]) => format!("({} AT LOCAL)", text(value)),
             ("timezone", [zone, value]) => format!("({} AT TIME ZONE {})", text(value), text(zone)),
             ("overlaps", [a, b, c, d]) => {
                 format!("(({}, {}) OVERLAPS ({}, {}))", text(a), text(b), text(c), text(d))
@@ -300,7 +310,7 @@ impl<'a> Deparser<'a> {
     }
 
     /// ORDER BY in a call or a window, where every key is an expression.
-    fn sort_clause(&mut self, keys: &[ast::OrderBy]) -> String {
+    pub(super) fn sort_clause(&mut self, keys: &[ast::OrderBy]) -> String {
         let keys = keys.iter().map(|key| {
             let value = self.expr(&key.expr);
             self.key_text(value) + &sort_options(key)

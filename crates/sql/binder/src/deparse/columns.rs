@@ -66,7 +66,8 @@ impl Deparser<'_> {
     /// A name with that of its range. The table that an expression belongs to has none.
     fn qualified(&mut self, range: usize, name: &str) -> String {
         self.referenced.push(range);
-        let is_bare = self.policy_range == Some(range) && self.level_start == 0 && !self.is_stored();
+        let is_bare = self.policy_range == Some(range) && self.level_start == 0 && !self.is_stored()
+            || self.bare_range == Some(range);
         match self.range_names.get(&range).filter(|_| !is_bare) {
             Some(range) => format!("{}.{}", self.quoted(range), self.quoted(name)),
             None => self.quoted(name),

@@ -114,14 +114,16 @@ impl Deparser<'_> {
                     .skip(self.level_start)
                     .any(|local| local == range)
             });
-        self.name_columns(id, slots, alias_count(alias.as_ref()));
+        let has_list = self.name_columns(id, slots, alias_count(alias.as_ref()));
+        // JSON_TABLE names its columns itself.
+        let is_named = !has_list && text.starts_with("JSON_TABLE(");
         let (lateral, ordinality) = (
             when(*lateral || is_implied, "LATERAL "),
             when(*with_ordinality, " WITH ORDINALITY"),
         );
         format!(
             "{lateral}{text}{ordinality}{}{}",
-            self.alias(id, slots, definitions.is_empty()),
+            self.alias(id, slots, definitions.is_empty() && !is_named),
             self.column_definitions("", definitions)
         )
     }

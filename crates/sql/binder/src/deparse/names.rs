@@ -120,7 +120,7 @@ impl<'a> Names<'a> {
             return Some(format!("{}.{name}", self.quoted(home)));
         }
         let has_it = |schema: &&Oid| {
-            self.builtins.relation(**schema, name).is_some()
+            self.builtins.relation_in(self.catalog, **schema, name).is_some()
                 || self.catalog.relation_in(**schema, name).is_some()
         };
         let implicit = Some(&PG_CATALOG).filter(|schema| !self.search_path.contains(schema));

@@ -41,6 +41,7 @@ fn positional(name: String) -> Output {
 impl Deparser<'_> {
     /// The query of a view with these columns.
     pub(crate) fn view(&mut self, query: &ast::Query, names: &[String]) -> String {
+        self.is_view = true;
         let mut first = query;
         // The first operand of any set operation names the columns.
         while let QueryBody::SetOperation {
@@ -96,13 +97,31 @@ impl Deparser<'_> {
     pub(super) fn query(&mut self, query: &ast::Query, naming: Outputs<'_>) -> (String, Vec<Output>) {
         let (ranges, ctes) = (self.ranges_in_scope.len(), self.ctes_in_scope.len());
         let outer_start = std::mem::replace(&mut self.level_start, ranges);
+        let bare = self.only_range(query);
+        let outer_bare = std::mem::replace(&mut self.bare_range, bare);
         self.indent += QUERY_INDENT;
         let printed = with_stack(|| self.clauses(query, naming));
+        self.bare_range = outer_bare;
         self.indent -= QUERY_INDENT;
         self.level_start = outer_start;
         self.ranges_in_scope.truncate(ranges);
         self.ctes_in_scope.truncate(ctes);
         printed
+    }
+
+    /// Since version 16, a view with one item in FROM shows the columns of that without its name.
+    fn only_range(&self, query: &ast::Query) -> Option<usize> {
+        let QueryBody::Select(select) = &query.body else {
+            return None;
+        };
+        let is_outermost = self.is_view && self.indent == 0 && self.routine.is_none();
+        match select.from.as_slice() {
+            [ast::FromItem::Join(_)] => None,
+            [item] if is_outermost && !self.is_stored() && self.names.catalog.postgres_version().is_18() => {
+                self.mentions.item(item)?.range
+            }
+            _ => None,
+        }
     }
 
     fn clauses(&mut self, query: &ast::Query, naming: Outputs<'_>) -> (String, Vec<Output>) {

@@ -26,7 +26,11 @@ impl Names<'_> {
                 .is_some()
                 && !self.catalog.is_temporary_schema(**schema)
         };
-        let is_hidden = self.builtins.functions.exact(&routine.name, &inputs).is_some();
+        let is_hidden = self
+            .builtins
+            .functions
+            .exact(&routine.name, &inputs)
+            .is_some_and(|found| found.is_listed_in(self.catalog));
         match !is_hidden && self.search_path.iter().find(has_it) == Some(&routine.schema) {
             true => name,
             false => format!("{}.{name}", self.quoted(self.catalog.schema_name(routine.schema))),

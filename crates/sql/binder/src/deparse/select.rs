@@ -140,6 +140,15 @@ impl Deparser<'_> {
 
     /// A key of ORDER BY or DISTINCT ON, where the name of an output column hides others.
     pub(super) fn sort_key(&mut self, key: &ast::Expr, outputs: &[Output]) -> String {
+        let text = self.plain_sort_key(key, outputs);
+        let is_hidden = |output: &Output| self.quoted(&output.name) == text && output.value.text != text;
+        match self.bare_range.filter(|_| outputs.iter().any(is_hidden)) {
+            Some(range) => format!("{}.{text}", self.quoted(self.range_name(range))),
+            None => text,
+        }
+    }
+
+    fn plain_sort_key(&mut self, key: &ast::Expr, outputs: &[Output]) -> String {
         match output_of(key, outputs) {
             Some((number, output)) if self.is_stored() => match key.kind {
                 ExprKind::Column(_) => self.quoted(&output.name),

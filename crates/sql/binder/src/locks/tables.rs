@@ -21,13 +21,16 @@ pub struct TableLocks {
 impl Binder<'_> {
     /// Binds LOCK TABLE.
     pub fn table_locks(&self, lock: &ast::Lock) -> SqlResult<TableLocks> {
-        use Privilege::{Delete, Insert, Select, Truncate, Update};
+        use Privilege::{Delete, Insert, Maintain, Select, Truncate, Update};
         let ast::Lock { tables, mode, nowait } = lock;
-        let changes: &[Privilege] = &[Update, Delete, Truncate];
+        let changes: &[Privilege] = &[Update, Delete, Truncate, Maintain];
         let (mode, any_of): (_, &[Privilege]) = match mode {
-            Mode::AccessShare => (LockMode::AccessShare, &[Select]),
+            Mode::AccessShare => (LockMode::AccessShare, &[Select, Maintain]),
             Mode::RowShare => (LockMode::RowShare, changes),
-            Mode::RowExclusive => (LockMode::RowExclusive, &[Insert, Update, Delete, Truncate]),
+            Mode::RowExclusive => (
+                LockMode::RowExclusive,
+                &[Insert, Update, Delete, Truncate, Maintain],
+            ),
             Mode::ShareUpdateExclusive => (LockMode::ShareUpdateExclusive, changes),
             Mode::Share => (LockMode::Share, changes),
             Mode::ShareRowExclusive => (LockMode::ShareRowExclusive, changes),

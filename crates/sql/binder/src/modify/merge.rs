@@ -1,10 +1,11 @@
 //! MERGE: a join of the source with the target, and what to do with each of its rows.
 
 use meridian_sql_ir::catalog::Object;
+use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, JoinKind, MergeAction, MergeClause, Operation, Query};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::target::{Command, Target};
 use crate::scope::Visibility;
@@ -13,8 +14,10 @@ use crate::{Binder, Clause, Found};
 
 /// Each row takes the first clause that applies, so none may follow one without a condition.
 fn require_reachable(clauses: &[ast::MergeClause]) -> SqlResult<()> {
-    for is_matched in [true, false] {
-        let own = clauses.iter().filter(|clause| clause.matched == is_matched);
+    for kind in [(true, false), (true, true), (false, false)] {
+        let own = clauses
+            .iter()
+            .filter(|clause| (clause.matched, clause.by_source) == kind);
         if own.skip_while(|clause| clause.condition.is_some()).count() > 1 {
             let what = "unreachable WHEN clause specified after unconditional WHEN clause";
             return Err(SqlError::syntax(what));
@@ -32,6 +35,7 @@ impl Binder<'_> {
             source,
             condition,
             clauses,
+            returning,
         } = merge;
         if with.as_ref().is_some_and(|with| with.recursive) {
             let what = "WITH RECURSIVE is not supported for MERGE statement";
@@ -46,17 +50,27 @@ impl Binder<'_> {
             let (source, _) = binder.bind_from(std::slice::from_ref(source))?;
             let source = source.ok_or_else(|| SqlError::internal("MERGE without a source"))?;
             let condition = binder.predicate(condition, Clause::Plain("JOIN conditions"), "JOIN/ON")?;
-            let kind = match clauses.iter().all(|clause| clause.matched) {
-                true => JoinKind::Inner,
-                false => JoinKind::Left,
+            // It is NULL for the rows of the target that no row of the source matches.
+            let marker = clauses
+                .iter()
+                .any(|clause| clause.by_source)
+                .then(|| binder.new_column());
+            if marker.is_some() || !returning.is_empty() {
+                binder.require_newer_sql("this form of MERGE in a definition")?;
+            }
+            let source = source.project(Vec::from_iter(marker.map(|id| (id, Expr::boolean(true)))));
+            let input = match (clauses.iter().all(|clause| clause.matched), marker) {
+                (true, None) => source.join(JoinKind::Inner, existing, Some(condition)),
+                (false, None) => source.join(JoinKind::Left, existing, Some(condition)),
+                (true, Some(_)) => existing.join(JoinKind::Left, source, Some(condition)),
+                (false, Some(_)) => source.join(JoinKind::Full, existing, Some(condition)),
             };
             let clauses = clauses
                 .iter()
-                .map(|clause| binder.merge_clause(clause, name, alias.as_ref(), &old))
+                .map(|clause| binder.merge_clause(clause, name, alias.as_ref(), (&old, marker)))
                 .collect::<SqlResult<_>>()?;
-            let input = source.join(kind, existing, Some(condition));
             let operation = Operation::Merge { old, clauses };
-            let query = binder.modification(&target, input, operation, Vec::new(), &[])?;
+            let query = binder.modification(&target, input, operation, Vec::new(), returning)?;
             Ok(with_ctes(ctes, query))
         })
     }
@@ -91,10 +105,11 @@ impl Binder<'_> {
         clause: &ast::MergeClause,
         name: &ast::QualifiedName,
         alias: Option<&ast::Ident>,
-        old: &[ColumnId],
+        (old, marker): (&[ColumnId], Option<ColumnId>),
     ) -> SqlResult<MergeClause> {
         let ast::MergeClause {
             matched,
+            by_source,
             condition,
             action,
         } = clause;
@@ -103,10 +118,32 @@ impl Binder<'_> {
             // The first range is the target, which has no row then.
             self.level.scope.entries = scope.entries.iter().skip(1).cloned().collect();
         }
+        if *by_source {
+            self.level.scope.entries.truncate(1);
+        }
         let condition = condition
             .as_ref()
             .map(|condition| self.predicate(condition, Clause::Plain("MERGE WHEN conditions"), "WHEN"))
             .transpose()?;
+        let condition = match marker.filter(|_| *matched) {
+            Some(id) => {
+                let lacks_source = Expr::new(Kind::IsNull(Box::new(Expr::var(id, Oid::BOOL))), Oid::BOOL);
+                let (holds, fails) = (
+                    condition.unwrap_or_else(|| Expr::boolean(true)),
+                    Expr::boolean(false),
+                );
+                let (without, with) = if *by_source {
+                    (holds, fails)
+                } else {
+                    (fails, holds)
+                };
+                Some(Expr::new(
+                    Kind::Case(vec![(lacks_source, without)], Box::new(with)),
+                    Oid::BOOL,
+                ))
+            }
+            None => condition,
+        };
         let (action, shared, set) = match action {
             ast::MergeAction::Insert {
                 columns,

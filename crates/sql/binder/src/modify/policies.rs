@@ -40,6 +40,7 @@ impl Binder<'_> {
             operation,
             columns,
             check_options,
+            returns_rows,
             ..
         } = &mut **modify;
         let row = Secured {
@@ -97,8 +98,10 @@ impl Binder<'_> {
         let is_merge = matches!(operation, Operation::Merge { .. });
         for (stage, command) in stages {
             check_options.extend(self.policy_checks(row, stage, command)?);
-            // MERGE does not return the rows that it inserts, and has matched only visible ones.
-            if let Some(read) = read.filter(|_| !is_merge || stage == PolicyStage::Update) {
+            // MERGE has matched only visible rows, and shows those that it inserts only by RETURNING.
+            if let Some(read) = read.filter(|_| {
+                !is_merge || stage == PolicyStage::Update || *returns_rows && stage == PolicyStage::Insert
+            }) {
                 check_options.extend(self.policy_checks(row, stage, read)?);
             }
         }

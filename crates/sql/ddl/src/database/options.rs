@@ -1,5 +1,7 @@
 //! The options of CREATE DATABASE and ALTER DATABASE.
 
+mod versions;
+
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::catalog::Database;
@@ -52,6 +54,10 @@ impl<'a> Options<'a> {
                         )));
                     }
                     database.connection_limit = u32::try_from(limit).ok();
+                }
+                meridian_sql_types::version::OPTION => {
+                    return Err(SqlError::unsupported("changing the version of a database")
+                        .hint("Create another database, and copy this one with pg_dump."));
                 }
                 "tablespace" if is_default || option.text()? == "pg_default" => {}
                 "tablespace" => {
@@ -130,7 +136,7 @@ pub fn new_database(
         &options.take("owner").unwrap_or_else(|| context.user.clone()),
     )?;
     let mut database = Database::new(&name.value, &owner);
-    database.properties = options.take_locale()?;
+    database.properties = options.take_properties(context)?;
     if let Some(encoding) = options.take("encoding") {
         let number = encoding
             .parse()

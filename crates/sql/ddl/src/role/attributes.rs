@@ -82,14 +82,17 @@ impl Edit<'_> {
                 RoleOption::MemberOf(roles) => {
                     for role in roles {
                         let role = self.named(role)?;
-                        self.add_member(&role, &name, &grantor, false)?;
+                        self.add_member(&role, &name, &grantor, ast::MemberOptions::default())?;
                     }
                 }
                 RoleOption::Members(members) | RoleOption::Administrators(members) => {
-                    let is_admin = matches!(option, RoleOption::Administrators(_));
+                    let options = ast::MemberOptions {
+                        admin: matches!(option, RoleOption::Administrators(_)).then_some(true),
+                        ..ast::MemberOptions::default()
+                    };
                     for member in members {
                         let member = self.named(member)?;
-                        self.add_member(&name, &member, &grantor, is_admin)?;
+                        self.add_member(&name, &member, &grantor, options)?;
                     }
                 }
                 _ => {}

@@ -1,12 +1,28 @@
 //! GRANT and REVOKE of roles.
 
 use meridian_sql_ir::privileges::DATABASE_OWNER;
-use meridian_sql_parser::ast::MembershipChange;
+use meridian_sql_parser::ast::{MemberOptions, MembershipChange};
 use meridian_sql_types::error::state;
-use meridian_sql_types::roles::is_predefined;
+use meridian_sql_types::roles::{Role, is_predefined};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::edit::Edit;
+
+/// Changes the options that a statement gives for a membership. Returns whether any was different.
+fn apply(given: MemberOptions, member: &mut Role, role: &str) -> bool {
+    let MemberOptions { admin, inherit, set } = given;
+    let old = member.options_in(role);
+    let mut new = old;
+    new.inherit = inherit.or(old.inherit);
+    new.refuses_set = set.map_or(old.refuses_set, |set| !set);
+    member.set_options_in(role, new);
+    let is_admin_changed = match admin {
+        Some(true) => member.administers.insert(role.to_owned()),
+        Some(false) => member.administers.remove(role),
+        None => false,
+    };
+    is_admin_changed || new != old
+}
 
 impl Edit<'_> {
     pub(super) fn change_membership(&mut self, change: &MembershipChange) -> SqlResult<()> {
@@ -15,7 +31,7 @@ impl Edit<'_> {
             is_grant,
             roles,
             members,
-            admin_option,
+            options,
             granted_by,
             is_alter_group: _,
         } = change;
@@ -29,8 +45,8 @@ impl Edit<'_> {
             let role = self.named(role)?;
             for member in &members {
                 match is_grant {
-                    true => self.add_member(&role, member, &grantor, *admin_option)?,
-                    false => self.remove_member(&role, member, *admin_option)?,
+                    true => self.add_member(&role, member, &grantor, *options)?,
+                    false => self.remove_member(&role, member, *options)?,
                 }
             }
         }
@@ -52,7 +68,7 @@ impl Edit<'_> {
         role: &str,
         name: &str,
         grantor: &str,
-        is_admin: bool,
+        options: MemberOptions,
     ) -> SqlResult<()> {
         self.require_admin(role)?;
         if role == DATABASE_OWNER || name == DATABASE_OWNER {
@@ -70,20 +86,20 @@ impl Edit<'_> {
             return Err(SqlError::new(state::INVALID_GRANT_OPERATION, what));
         }
         let mut member = self.changeable(name)?;
+        let is_changed = apply(options, &mut member, role);
         if member.member_of.iter().all(|of| of != role) {
             member.member_of.push(role.to_owned());
-        } else if !is_admin || member.administers.contains(role) {
+        } else if !is_changed {
             let what = format!("role \"{name}\" is already a member of role \"{role}\"");
             self.tell("NOTICE", "00000", what);
             return Ok(());
         }
-        member.administers.extend(is_admin.then(|| role.to_owned()));
         member.grantors.insert(role.to_owned(), grantor.to_owned());
         self.roles.insert(member);
         Ok(())
     }
 
-    fn remove_member(&mut self, role: &str, name: &str, only_admin: bool) -> SqlResult<()> {
+    fn remove_member(&mut self, role: &str, name: &str, options: MemberOptions) -> SqlResult<()> {
         self.require_admin(role)?;
         let member = self.roles.get(name);
         let Some(mut member) = member
@@ -94,9 +110,9 @@ impl Edit<'_> {
             self.tell("WARNING", state::WARNING, what);
             return Ok(());
         };
-        match only_admin {
-            true => _ = member.administers.remove(role),
-            false => member.leave(role),
+        match options == MemberOptions::default() {
+            true => member.leave(role),
+            false => _ = apply(options, &mut member, role),
         }
         self.roles.insert(member);
         Ok(())

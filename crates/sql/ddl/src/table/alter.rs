@@ -124,6 +124,8 @@ impl Ddl<'_> {
                 "cannot alter temporary tables of other sessions",
             ));
         }
+        let actions = super::not_null::as_column_actions(&old, actions);
+        let actions = &*actions;
         actions
             .iter()
             .try_for_each(|action| super::materialized::check_action(&old, action))?;
@@ -279,6 +281,10 @@ impl Ddl<'_> {
     async fn add_constraints(&mut self, alteration: &Alteration<'_>) -> SqlResult<()> {
         let mut table = self.current_table(alteration.old.oid)?;
         for constraints in &alteration.constraints {
+            for (attributes, column, no_inherit) in &constraints.not_nulls {
+                self.add_not_null(&mut table, *attributes, *column, *no_inherit)
+                    .await?;
+            }
             for (attributes, index, is_primary) in &constraints.adopted {
                 self.adopt_index(&mut table, *attributes, index, *is_primary)
                     .await?;

@@ -83,7 +83,14 @@ impl Ddl<'_> {
             ColumnAction::SetNotNull => column.not_null = true,
             ColumnAction::DropNotNull => {
                 require_optional(&table, &column)?;
-                column.not_null = false;
+                (column.not_null, column.not_null_constraint) = (false, None);
+            }
+            ColumnAction::SetExpression(value) => {
+                self.set_expression(&table, alteration, &mut column, value)?
+            }
+            ColumnAction::DropExpression { .. } if column.is_virtual => {
+                let what = "ALTER TABLE / DROP EXPRESSION is not supported for virtual generated columns";
+                return Err(SqlError::no_feature(what));
             }
             ColumnAction::DropExpression { if_exists } => {
                 if column.generated.take().is_none() {
@@ -106,7 +113,7 @@ impl Ddl<'_> {
                 parameters::set(&mut column.options, Subject::Column, given)?
             }
             ColumnAction::ResetParameters(given) => parameters::reset(&mut column.options, given)?,
-            ColumnAction::SetStorage(mode) => column.storage = Some(self.storage_mode(column.ty.oid, mode)?),
+            ColumnAction::SetStorage(mode) => column.storage = self.storage_mode(column.ty.oid, mode)?,
             ColumnAction::SetCompression(method) => {
                 column.compression = self.compression_method(column.ty.oid, method)?
             }

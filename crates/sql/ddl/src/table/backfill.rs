@@ -389,7 +389,7 @@ impl Ddl<'_> {
         table
             .columns
             .iter_mut()
-            .for_each(|column| column.not_null = false);
+            .for_each(|column| (column.not_null, column.not_null_constraint) = (false, None));
         let mut rules = loader.rules.clone();
         rules.checks.clear();
         table.partition_of = None;

@@ -56,6 +56,7 @@ impl Ddl<'_> {
             name,
             type_name,
             compression,
+            storage,
             collation,
             properties,
             constraints,
@@ -64,6 +65,14 @@ impl Ddl<'_> {
         let ty = self.column_type(&name.value, serial.as_ref().unwrap_or(type_name))?;
         let mut column = self.new_column(table, &name.value, ty)?;
         column.collation = self.column_collation(collation.as_ref(), ty.oid)?;
+        if let Some(mode) = storage {
+            column.storage = self.storage_mode(column.ty.oid, mode)?;
+        }
+        // The catalog of version 15 can only show it as a stored one, which it is.
+        column.is_virtual = self.catalog.postgres_version().is_18()
+            && properties
+                .iter()
+                .any(|(it, _)| matches!(it, ColumnProperty::Virtual(_)));
         if let Some(method) = compression {
             column.compression = self.compression_method(column.ty.oid, method)?;
         }
@@ -227,7 +236,9 @@ fn combine(
             ColumnProperty::Null => (Some(false), None),
             ColumnProperty::NotNull => (Some(true), None),
             ColumnProperty::Default(value) => (None, Some(ValueSource::Default(value))),
-            ColumnProperty::Generated(value) => (None, Some(ValueSource::Generated(value))),
+            ColumnProperty::Generated(value) | ColumnProperty::Virtual(value) => {
+                (None, Some(ValueSource::Generated(value)))
+            }
             ColumnProperty::Identity(identity) => (Some(true), Some(ValueSource::Identity(identity))),
         };
         if let Some((old, new)) = source.zip(new_source) {

@@ -1,6 +1,7 @@
 //! What all constraints have in common, and CHECK.
 
 use meridian_sql_ir::catalog::{Check, Table};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ConstraintKind, Location};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -16,6 +17,7 @@ pub(super) struct Attributes<'t> {
     pub(super) is_deferrable: bool,
     pub(super) is_deferred: bool,
     pub(super) not_valid: bool,
+    pub(super) not_enforced: bool,
     pub(super) location: Location,
 }
 
@@ -27,6 +29,8 @@ pub(super) struct Constraints<'t> {
     pub(super) adopted: Vec<(Attributes<'t>, &'t str, bool)>,
     /// The condition, and whether it is NO INHERIT.
     pub(super) checks: Vec<(Attributes<'t>, &'t ast::Expr, bool)>,
+    /// The column, and whether it is NO INHERIT.
+    pub(super) not_nulls: Vec<(Attributes<'t>, Option<&'t ast::Ident>, bool)>,
     pub(super) exclusions: Vec<(Attributes<'t>, &'t ast::Exclusion)>,
     pub(super) foreign_keys: Vec<(Attributes<'t>, &'t ast::ForeignKey)>,
 }
@@ -39,6 +43,7 @@ impl<'t> Constraints<'t> {
             deferrable,
             initially_deferred,
             not_valid,
+            not_enforced,
             location,
         } = constraint;
         let attributes = Attributes {
@@ -46,10 +51,14 @@ impl<'t> Constraints<'t> {
             is_deferrable: *deferrable,
             is_deferred: *initially_deferred,
             not_valid: *not_valid,
+            not_enforced: *not_enforced,
             location: *location,
         };
         match kind {
             ConstraintKind::Check { expr, no_inherit } => self.checks.push((attributes, expr, *no_inherit)),
+            ConstraintKind::NotNull { column, no_inherit } => {
+                self.not_nulls.push((attributes, column.as_ref(), *no_inherit))
+            }
             ConstraintKind::Key(key) => self.keys.push((attributes, key)),
             ConstraintKind::KeyUsingIndex { primary, index } => {
                 self.adopted.push((attributes, &index.value, *primary))
@@ -92,10 +101,19 @@ impl Ddl<'_> {
             oid: self.oid().await?,
             name,
             condition,
-            is_unchecked: attributes.not_valid,
+            is_unchecked: attributes.not_valid || attributes.not_enforced,
             is_no_inherit,
+            is_not_enforced: self.permit_not_enforced(attributes)?,
         });
         Ok(())
+    }
+
+    /// Whether a constraint is NOT ENFORCED, which older nodes would not heed.
+    pub(super) fn permit_not_enforced(&self, attributes: Attributes<'_>) -> SqlResult<bool> {
+        if attributes.not_enforced {
+            self.run.require_feature(Feature::NewerSql, "NOT ENFORCED")?;
+        }
+        Ok(attributes.not_enforced)
     }
 
     pub(super) fn rename_constraint(&self, table: &mut Table, from: &str, to: &str) -> SqlResult<()> {
@@ -110,10 +128,15 @@ impl Ddl<'_> {
         let triggers = table.triggers.iter_mut();
         let triggers =
             triggers.filter_map(|trigger| Some((trigger.oid, &mut trigger.constraint.as_mut()?.name)));
+        let not_nulls = table
+            .columns
+            .iter_mut()
+            .filter_map(|column| column.not_null_constraint.as_mut());
         if let Some((_, name)) = indexes
             .chain(checks)
             .chain(keys)
             .chain(triggers)
+            .chain(not_nulls.map(|found| (found.oid, &mut found.name)))
             .find(|(known, _)| *known == oid)
         {
             to.clone_into(name);
@@ -125,6 +148,18 @@ impl Ddl<'_> {
 /// VALIDATE CONSTRAINT. The rows are checked at the end of the statement.
 pub(super) fn mark_valid(table: &mut Table, name: &str) -> SqlResult<()> {
     let oid = target_constraint(table, name)?;
+    if table
+        .checks
+        .iter()
+        .any(|check| check.oid == oid && check.is_not_enforced)
+        || table
+            .foreign_keys
+            .iter()
+            .any(|key| key.oid == oid && key.is_not_enforced)
+    {
+        let what = "cannot validate NOT ENFORCED constraint";
+        return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
+    }
     if let Some(check) = table.checks.iter_mut().find(|check| check.oid == oid) {
         check.is_unchecked = false;
     } else if let Some(key) = table.foreign_keys.iter_mut().find(|key| key.oid == oid) {

@@ -138,12 +138,18 @@ impl Ddl<'_> {
             keys,
             adopted,
             checks,
+            not_nulls,
             exclusions,
             foreign_keys,
         } = constraints;
         if let Some((attributes, ..)) = adopted.first() {
             let what = "cannot use an existing index in CREATE TABLE";
             return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, attributes.location));
+        }
+        for (mut attributes, column, no_inherit) in not_nulls {
+            attributes.not_valid = false;
+            self.add_not_null(&mut table, attributes, column, no_inherit)
+                .await?;
         }
         let inherited = parent.into_iter().flat_map(|parent| {
             parent
@@ -193,7 +199,7 @@ impl Ddl<'_> {
             table
                 .checks
                 .iter_mut()
-                .for_each(|check| check.is_unchecked = false);
+                .for_each(|check| check.is_unchecked = check.is_not_enforced);
         }
         self.put_table(table);
         Ok(())

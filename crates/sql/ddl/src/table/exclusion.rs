@@ -120,6 +120,9 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         for (position, index) in table.indexes.iter().enumerate() {
             if index.is_exclusion() && (has_new_values || index.id >= old.next_index) {
+                if index.is_temporal {
+                    self.validate_ranges(table, index).await?;
+                }
                 let rules = self.binder().rules(table)?;
                 self.show_phase(table, "checking constraints");
                 let owner = Acting::restricted_owner(table, &self.env());

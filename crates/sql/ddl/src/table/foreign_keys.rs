@@ -52,7 +52,8 @@ impl Ddl<'_> {
             on_update: *on_update,
             is_deferrable: attributes.is_deferrable,
             is_deferred: attributes.is_deferred,
-            is_unchecked: attributes.not_valid,
+            is_unchecked: attributes.not_valid || attributes.not_enforced,
+            is_not_enforced: self.permit_not_enforced(attributes)?,
             inherited_from: None,
         };
         self.require_references(parent.oid, Some(&key.to_columns))?;
@@ -209,6 +210,10 @@ fn referenced_key(parent: &Table, names: &[Ident]) -> SqlResult<Vec<u32>> {
     if names.is_empty() {
         return match parent.primary_key().filter(|key| key.has_all_rows()) {
             None => refuse(state::UNDEFINED_OBJECT, "there is no primary key"),
+            Some(key) if key.is_temporal => refuse(
+                state::INVALID_FOREIGN_KEY,
+                "cannot use a primary key with WITHOUT OVERLAPS",
+            ),
             Some(key) if key.is_deferrable => refuse(
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "cannot use a deferrable primary key",

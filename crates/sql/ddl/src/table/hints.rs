@@ -49,9 +49,10 @@ impl Ddl<'_> {
         Ok((target >= 0).then_some(target.min(MAX_STATISTICS_TARGET)))
     }
 
-    pub(super) fn storage_mode(&self, ty: Oid, mode: &Ident) -> SqlResult<char> {
+    pub(super) fn storage_mode(&self, ty: Oid, mode: &Ident) -> SqlResult<Option<char>> {
         let letter = match mode.value.to_ascii_lowercase().as_str() {
-            "plain" => return Ok('p'),
+            "default" => return Ok(None),
+            "plain" => return Ok(Some('p')),
             "external" => 'e',
             "extended" => 'x',
             "main" => 'm',
@@ -62,7 +63,7 @@ impl Ddl<'_> {
             }
         };
         self.require_variable_length(ty, "can only have storage PLAIN")?;
-        Ok(letter)
+        Ok(Some(letter))
     }
 
     pub(super) fn compression_method(&self, ty: Oid, method: &Ident) -> SqlResult<Option<char>> {

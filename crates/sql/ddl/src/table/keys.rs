@@ -20,7 +20,7 @@ pub(super) const MAX_INDEX_COLUMNS: usize = 32;
 
 /// Whether rows can be stored under a new index. A deferrable key has duplicates at times.
 pub(super) fn holds_rows(table: &Table, index: &Index) -> bool {
-    index.is_primary && !index.is_deferrable && !table.is_partitioned()
+    index.is_primary && !index.is_deferrable && !index.is_temporal && !table.is_partitioned()
 }
 
 impl Ddl<'_> {
@@ -51,10 +51,14 @@ impl Ddl<'_> {
             primary,
             nulls_not_distinct,
             columns,
+            without_overlaps,
             include,
             parameters,
             tablespace,
         } = key;
+        if *without_overlaps {
+            return self.temporal_index(table, attributes, key);
+        }
         self.require_create(table.schema)?;
         let find = |name: &Ident| {
             indexed_column(table, &name.value, "named in key does not exist")

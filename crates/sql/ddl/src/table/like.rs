@@ -91,7 +91,15 @@ impl Ddl<'_> {
         let mut source = self.template(name, table)?;
         for column in source.visible() {
             let mut copy = self.new_column(table, &column.name, column.declared())?;
-            copy.not_null = column.not_null;
+            copy.not_null = column.refuses_null();
+            if let Some(known) = &column.not_null_constraint
+                && table.constraint_named(&known.name).is_none()
+            {
+                let mut own = self.new_not_null(known.name.clone()).await?;
+                own.is_no_inherit = known.is_no_inherit;
+                copy.not_null_constraint = Some(own);
+            }
+            copy.is_virtual = column.is_virtual && generated;
             copy.collation.clone_from(&column.collation);
             copy.generated = column.generated.clone().filter(|_| generated);
             copy.comment = column.comment.clone().filter(|_| comments);
@@ -209,7 +217,7 @@ impl Ddl<'_> {
             let oid = self.oid().await?;
             table.checks.push(Check {
                 oid,
-                is_unchecked: false,
+                is_unchecked: check.is_not_enforced,
                 ..check.clone()
             });
             source.copy_comments(table, check.oid, oid);

@@ -77,7 +77,7 @@ impl Ddl<'_> {
             concurrently,
             with_data,
         } = refresh;
-        let found = self.catalog.table(self.owned_oid(name)?);
+        let found = self.catalog.table(self.maintained_oid(name)?);
         let Some(mut table) = found.filter(|table| table.materialized.is_some()).cloned() else {
             let what = format!("\"{}\" is not a materialized view", name.name);
             return Err(match found {

@@ -54,7 +54,7 @@ impl Ddl<'_> {
         let columns = self.index_column_names(table, index).join("_");
         let (columns, label) = match (index.is_primary, index.is_constraint) {
             (true, _) => ("", "pkey"),
-            (false, true) if index.is_exclusion() => (columns.as_str(), "excl"),
+            (false, true) if index.is_exclusion() && !index.is_temporal => (columns.as_str(), "excl"),
             (false, true) => (columns.as_str(), "key"),
             (false, false) => (columns.as_str(), "idx"),
         };

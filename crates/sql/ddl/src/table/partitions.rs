@@ -417,7 +417,7 @@ fn check_column(table: &Table, own: &Column, wanted: &Column) -> SqlResult<()> {
         format!("column \"{name}\" in child table must be marked NOT NULL")
     } else if wanted.generated.is_some() && own.generated.is_none() {
         format!("column \"{name}\" in child table must be a generated column")
-    } else if wanted.generated != own.generated {
+    } else if (&wanted.generated, wanted.is_virtual) != (&own.generated, own.is_virtual) {
         format!("column \"{name}\" in child table has a conflicting generation expression")
     } else {
         return Ok(());

@@ -106,11 +106,13 @@ impl Ddl<'_> {
         let is_open = |table: &&Table| !self.catalog.is_of_other_session(table.schema, self.context);
         let tables = match target {
             ReindexTarget::Index => {
-                let (table, index) = self.owned_index(name)?;
-                return Ok((vec![table], Some(index)));
+                let Some((table, index)) = self.catalog.index(self.maintained_oid(name)?) else {
+                    return Err(SqlError::wrong_kind(&name.name, "an index"));
+                };
+                return Ok((vec![table.clone()], Some(index.oid)));
             }
             ReindexTarget::Table => {
-                let Some(table) = self.catalog.table(self.owned_oid(name)?) else {
+                let Some(table) = self.catalog.table(self.maintained_oid(name)?) else {
                     return Err(SqlError::wrong_kind(&name.name, "a table or materialized view"));
                 };
                 vec![table.clone()]

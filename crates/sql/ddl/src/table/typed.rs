@@ -56,7 +56,7 @@ impl Ddl<'_> {
             for (property, _) in &written.properties {
                 let kind = match property {
                     ColumnProperty::Identity(_) => "an identity",
-                    ColumnProperty::Generated(_) => "a generated",
+                    ColumnProperty::Generated(_) | ColumnProperty::Virtual(_) => "a generated",
                     _ => continue,
                 };
                 return Err(SqlError::unsupported(format!("{kind} column in {what}")));
@@ -148,6 +148,7 @@ impl Ddl<'_> {
                     name: attribute.name,
                     type_name: attribute.type_name,
                     compression: None,
+                    storage: None,
                     collation: attribute.collation,
                     properties: Vec::new(),
                     constraints: Vec::new(),

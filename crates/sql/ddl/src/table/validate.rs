@@ -148,9 +148,23 @@ impl Ddl<'_> {
         {
             return Ok(());
         }
+        let mut for_update = false;
+        for column in table
+            .columns
+            .iter()
+            .filter(|column| column.not_null && !is_known(column))
+        {
+            let known = old
+                .column(column.id)
+                .and_then(|old| old.not_null_constraint.as_ref());
+            for_update |= match known {
+                Some(known) => !self.is_committed(old, known.oid).await?,
+                None => true,
+            };
+        }
         let env = self.env();
         let scan = TableScan::using(Arc::new(table.clone()), &[]);
-        let mut rows = self.rows_to_check(&scan, &env, true);
+        let mut rows = self.rows_to_check(&scan, &env, for_update);
         while let Some(batch) = rows.try_next().await? {
             if let Some(error) = batch.iter().find_map(|row| null_violation(table, row, &env)) {
                 return Err(error);
@@ -183,7 +197,12 @@ impl Ddl<'_> {
         Box::pin(rows.inspect_ok(|batch| self.context.progress.advance(batch.len())))
     }
 
-    async fn validate_check(&self, table: &Table, check: &Check, for_update: bool) -> SqlResult<()> {
+    pub(super) async fn validate_check(
+        &self,
+        table: &Table,
+        check: &Check,
+        for_update: bool,
+    ) -> SqlResult<()> {
         let rules = self.binder().rules(table)?;
         let Some((name, condition)) = rules.checks.iter().find(|(name, _)| *name == check.name) else {
             return Ok(());
@@ -212,7 +231,7 @@ impl Ddl<'_> {
         key: &ForeignKey,
         orphans: Orphans,
     ) -> SqlResult<()> {
-        let Some(parent) = self.catalog.table(key.to) else {
+        let Some(parent) = self.catalog.table(key.to).filter(|_| !key.is_not_enforced) else {
             return Ok(());
         };
         let primary = table.primary().map(Index::column_ids).unwrap_or_default();

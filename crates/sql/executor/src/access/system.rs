@@ -59,6 +59,22 @@ impl ExecutionContext {
     }
 
     async fn rows_within(&self, relation: &Relation, scope: &Scope, env: &Env) -> SqlResult<Vec<Row>> {
+        let Some(revision) = relation.revision else {
+            return self.own_rows(relation, scope, env).await;
+        };
+        let mut rows = self.own_rows(revision.base, scope, env).await?;
+        let mut env = env.clone();
+        if relation.needs == Needs::Databases {
+            let databases = self.databases(&env).await?;
+            Arc::make_mut(&mut env.catalog).databases = databases;
+        }
+        for row in &mut rows {
+            *row = revision.apply(&env, row);
+        }
+        Ok(rows)
+    }
+
+    async fn own_rows(&self, relation: &Relation, scope: &Scope, env: &Env) -> SqlResult<Vec<Row>> {
         if let Some(rows) = relation.waiting_rows {
             return rows(self, env, scope).await;
         }

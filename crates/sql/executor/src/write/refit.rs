@@ -73,7 +73,9 @@ impl<'r> Refit<'r> {
         let checks_domains = earlier.has_new_domain_rules(&env.catalog, known, table);
         rules.checks.retain(|(name, _)| {
             let check = table.checks.iter().find(|check| check.name == *name);
-            check.map_or(checks_domains, |check| {
+            // The check for empty ranges has the name of its key.
+            let is_of_key = table.indexes.iter().any(|it| it.is_temporal && it.name == *name);
+            check.map_or(checks_domains || is_of_key, |check| {
                 known.checks.iter().all(|old| old.oid != check.oid)
             })
         });

@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::PolicyStage;
-use meridian_sql_ir::plan::{CheckOption, Modify};
+use meridian_sql_ir::plan::{CheckOption, Modify, Operation};
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
@@ -19,6 +19,10 @@ pub(crate) struct Results<'a> {
     pub(crate) count: u64,
     /// Whether the returned rows of INSERT say if they were updated.
     pub(crate) marks_updates: bool,
+    /// How many values a returned row has beyond the columns of the table.
+    pub(crate) others: usize,
+    /// Those values for the next row of MERGE.
+    pub(crate) suffix: Row,
 }
 
 impl<'a> Results<'a> {
@@ -27,7 +31,9 @@ impl<'a> Results<'a> {
             check_options: &modify.check_options,
             returned: modify.returns_rows.then(|| Spool::new(run)),
             count: 0,
-            marks_updates: modify.others > 0,
+            marks_updates: modify.others > 0 && !matches!(modify.operation, Operation::Merge(_)),
+            others: modify.others,
+            suffix: Row::new(),
         }
     }
 
@@ -102,12 +108,14 @@ impl<'a> Results<'a> {
     /// Counts a row, which is made only for RETURNING.
     pub(crate) fn add(&mut self, row: impl FnOnce() -> Row, writer: &Writer<'_>) -> SqlResult<()> {
         self.count += 1;
-        match &mut self.returned {
-            Some(returned) if writer.member().is_some() => {
-                returned.push(writer.as_named(&row()).into_owned(), writer.run, &writer.env)
-            }
-            Some(returned) => returned.push(row(), writer.run, &writer.env),
-            None => Ok(()),
-        }
+        let Some(returned) = &mut self.returned else {
+            return Ok(());
+        };
+        let mut row = match writer.member() {
+            Some(_) => writer.as_named(&row()).into_owned(),
+            None => row(),
+        };
+        row.append(&mut self.suffix);
+        returned.push(row, writer.run, &writer.env)
     }
 }

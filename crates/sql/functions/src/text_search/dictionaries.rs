@@ -72,7 +72,7 @@ fn algorithm(language: &Language) -> Option<Algorithm> {
 }
 
 /// The lexeme of a word in the dictionary of a language; `None` for a stop word.
-pub fn lexize(language: &Language, word: &str) -> Option<String> {
+pub fn lexize(context: &Context, language: &Language, word: &str) -> Option<String> {
     tick(256);
     let mut word = fold_case(word);
     let is_stop_word = STOP_WORDS
@@ -87,7 +87,13 @@ pub fn lexize(language: &Language, word: &str) -> Option<String> {
     }
     let stem = algorithm(language)
         .filter(|_| word.len() <= MAX_STEMMED_BYTES)
-        .map(|algorithm| Stemmer::create(algorithm).stem(&word).into_owned());
+        .map(|algorithm| {
+            let older = || Stemmer::create(algorithm).stem(&word).into_owned();
+            match context.postgres_version.is_18() {
+                true => super::stems18::stem(language.name, &word, older),
+                false => older(),
+            }
+        });
     Some(stem.filter(|stem| !stem.is_empty()).unwrap_or(word))
 }
 
@@ -141,7 +147,7 @@ pub fn words<'a>(
             kind,
             text,
             place,
-            lexeme: dictionary.and_then(|language| lexize(language, text)),
+            lexeme: dictionary.and_then(|language| lexize(context, language, text)),
         })
     })
 }

@@ -79,19 +79,19 @@ pub fn debug(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
             Datum::array(Oid::REGDICTIONARY, dictionary.iter().cloned().collect()),
             dictionary.unwrap_or_default(),
             language.map_or(Datum::Null, |language| {
-                texts_of(lexize(language, token).as_deref().map(Some))
+                texts_of(lexize(context, language, token).as_deref().map(Some))
             }),
         ]
     })
 }
 
 /// `ts_lexize`. `None`: the dictionary does not know the word.
-pub fn lexemes(args: &[Datum]) -> SqlResult<Option<Vec<String>>> {
+pub fn lexemes(context: &Context, args: &[Datum]) -> SqlResult<Option<Vec<String>>> {
     let word = text(args, 1)?;
     Ok(match any(args, 0)? {
         Datum::Oid(UNACCENT) => Some(vec![unaccent::remove(word)]).filter(|plain| plain[0] != word),
         Datum::Oid(oid) => Some(
-            lexize(language(*oid, Oid::REGDICTIONARY)?, word)
+            lexize(context, language(*oid, Oid::REGDICTIONARY)?, word)
                 .into_iter()
                 .collect(),
         ),

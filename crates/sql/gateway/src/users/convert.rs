@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_access::catalogue::{Attributes, Definition, Membership};
 use meridian_access::{ADMINISTRATOR, Catalogue};
-use meridian_sql::roles::{Role, Roles, Verifier};
+use meridian_sql::roles::{MembershipOptions, Role, Roles, Verifier};
 
 /// Where nobody logs in, scripts may create a role `admin`. It is stored under this name, so that
 /// its password and its members are not those of the administrator when the cluster gets TLS.
@@ -77,6 +77,10 @@ fn role(name: &str, definition: Definition, is_superuser: bool, is_open: bool) -
     } = definition.attributes;
     let administered = memberships.iter().filter(|of| of.has_admin_option);
     let granted = memberships.iter().filter(|of| !of.grantor.is_empty());
+    let options = memberships.iter().map(|of| {
+        let (inherit, refuses_set) = (of.inherit, of.refuses_set);
+        (shown(&of.role), MembershipOptions { inherit, refuses_set })
+    });
     Role {
         name: shown(name),
         is_superuser,
@@ -84,6 +88,9 @@ fn role(name: &str, definition: Definition, is_superuser: bool, is_open: bool) -
         member_of: memberships.iter().map(|of| shown(&of.role)).collect(),
         administers: administered.map(|of| shown(&of.role)).collect(),
         grantors: granted.map(|of| (shown(&of.role), shown(&of.grantor))).collect(),
+        options: options
+            .filter(|(_, options)| *options != MembershipOptions::default())
+            .collect(),
         is_noinherit,
         can_create_databases,
         can_create_roles,
@@ -139,6 +146,8 @@ fn attributes(role: &Role, is_open: bool) -> Attributes {
         role: stored(of),
         grantor: role.grantors.get(of).map(stored).unwrap_or_default(),
         has_admin_option: role.administers.contains(of),
+        inherit: role.options_in(of).inherit,
+        refuses_set: role.options_in(of).refuses_set,
     };
     Attributes {
         is_from_sql: role.is_from_sql,

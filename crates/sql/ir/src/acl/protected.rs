@@ -6,7 +6,7 @@
 
 use super::{Acl, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, refusal};
 use meridian_sql_types::error::state;
-use meridian_sql_types::roles::{READ_ALL_DATA, Roles, WRITE_ALL_DATA};
+use meridian_sql_types::roles::{MAINTAIN, READ_ALL_DATA, Roles, WRITE_ALL_DATA};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// Objects for which the same privileges can be granted.
@@ -51,6 +51,7 @@ impl Class {
                 P::Truncate,
                 P::References,
                 P::Trigger,
+                P::Maintain,
             ],
             Self::Sequence => &[P::Select, P::Update, P::Usage],
             Self::Type => &[P::Usage],
@@ -69,7 +70,12 @@ impl Class {
             Self::Schema => (&[P::Usage], &[P::Usage]),
             Self::Type | Self::Function | Self::Database => return Privileges::default(),
         };
-        let given = [(READ_ALL_DATA, read), (WRITE_ALL_DATA, written)].into_iter();
+        let given = [
+            (READ_ALL_DATA, read),
+            (WRITE_ALL_DATA, written),
+            (MAINTAIN, &[P::Maintain]),
+        ]
+        .into_iter();
         let held = given.filter(|(role, _)| roles.has(user, role));
         let held: Privileges = held.flat_map(|(_, privileges)| privileges).copied().collect();
         held.common(self.all())
@@ -299,12 +305,12 @@ mod tests {
     #[test]
     fn a_stored_grant_to_the_owner_takes_nothing_away() {
         let stored = r#"[{"to":"ann","by":"ann","privileges":"r"}]"#;
-        assert_eq!(shown("ann", stored), ["ann=arwdDxt/ann"]);
+        assert_eq!(shown("ann", stored), ["ann=arwdDxtm/ann"]);
     }
 
     #[test]
     fn stored_grants_of_a_former_owner_are_those_of_the_owner() {
         let stored = r#"[{"to":"bob","by":"former","privileges":"r"}]"#;
-        assert_eq!(shown("ann", stored), ["ann=arwdDxt/ann", "bob=r/ann"]);
+        assert_eq!(shown("ann", stored), ["ann=arwdDxtm/ann", "bob=r/ann"]);
     }
 }

@@ -4,8 +4,8 @@ use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Oid, Type};
 use serde::{Deserialize, Serialize};
 
-use super::StorageParameters;
-use super::stored::type_as_numbers;
+use super::stored::{is_false, type_as_numbers};
+use super::{NotNull, StorageParameters};
 use crate::acl::Acl;
 
 /// A column.
@@ -18,9 +18,12 @@ pub struct Column {
     /// The type of its values, which is never a domain.
     #[serde(with = "type_as_numbers")]
     pub ty: Type,
-    /// Whether NULL is refused.
+    /// Whether NULL is refused, and no row has it.
     #[serde(default)]
     pub not_null: bool,
+    /// The constraint that refuses NULL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_null_constraint: Option<Box<NotNull>>,
     /// The expression for rows that do not give a value, as SQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,
@@ -30,6 +33,9 @@ pub struct Column {
     /// GENERATED ALWAYS AS (…) STORED, as SQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generated: Option<String>,
+    /// Whether that was declared VIRTUAL. Its values are stored all the same.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_virtual: bool,
     /// `attmissingval`: the value for rows that are older than the column, in the encoding of rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Vec<u8>>,
@@ -85,6 +91,15 @@ pub fn stored_name<'a>(written: &'a str, names: impl Iterator<Item = &'a str>) -
 }
 
 impl Column {
+    /// Whether new rows must have a value. Older ones may lack it if the constraint is NOT VALID.
+    pub fn refuses_null(&self) -> bool {
+        self.not_null
+            || self
+                .not_null_constraint
+                .as_ref()
+                .is_some_and(|it| it.is_unchecked)
+    }
+
     /// The type that it was declared with.
     pub fn declared(&self) -> Type {
         self.domain.map_or(self.ty, Type::from)
@@ -97,9 +112,11 @@ impl Column {
             name,
             ty,
             not_null: false,
+            not_null_constraint: None,
             default: None,
             identity: None,
             generated: None,
+            is_virtual: false,
             missing: None,
             is_hidden: false,
             domain: None,

@@ -139,6 +139,7 @@ impl Table {
             column.acl = Acl::default();
             column.comment = None;
             column.statistics_target = None;
+            column.not_null_constraint.take_if(|it| !it.is_unchecked);
             column.options.clear();
         }
         for index in &mut table.indexes {
@@ -313,7 +314,7 @@ fn identity(table: &Table) -> (bool, Option<Vec<u32>>) {
 fn has_new_rules(old: &Table, new: &Table) -> bool {
     let may_be_null = |column: &Column| {
         old.column(column.id)
-            .map_or(column.missing.is_none(), |old| !old.not_null)
+            .map_or(column.missing.is_none(), |old| !old.refuses_null())
     };
     new.indexes
         .iter()
@@ -326,7 +327,7 @@ fn has_new_rules(old: &Table, new: &Table) -> bool {
         || new
             .columns
             .iter()
-            .any(|column| column.not_null && may_be_null(column))
+            .any(|column| column.refuses_null() && may_be_null(column))
 }
 
 /// Whether the entries that were written for an index suit its later descriptor. If a builder has

@@ -1,4 +1,4 @@
-//! The descriptors of CHECK constraints and foreign keys.
+//! The descriptors of CHECK and NOT NULL constraints, and of foreign keys.
 
 pub use meridian_sql_types::clauses::ReferentialAction as Action;
 use meridian_sql_types::{Datum, Oid};
@@ -16,6 +16,25 @@ pub struct Check {
     /// The condition, as SQL.
     pub condition: String,
     /// NOT VALID: whether older rows may break it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_unchecked: bool,
+    /// NO INHERIT.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_no_inherit: bool,
+    /// NOT ENFORCED: no row is checked, so it is also NOT VALID.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_not_enforced: bool,
+}
+
+/// The NOT NULL of a column or a domain as a constraint with a name. Only databases of version 18
+/// have these.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct NotNull {
+    /// Its OID.
+    pub oid: Oid,
+    /// Its name.
+    pub name: String,
+    /// NOT VALID: older rows may have NULL, so `not_null` of the column is false.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_unchecked: bool,
     /// NO INHERIT.
@@ -52,6 +71,9 @@ pub struct ForeignKey {
     /// NOT VALID: whether older rows may break it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_unchecked: bool,
+    /// NOT ENFORCED: no row is checked and no action runs, so it is also NOT VALID.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_not_enforced: bool,
     /// The ids of the columns that ON DELETE SET NULL or SET DEFAULT sets. Empty: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_delete_columns: Vec<u32>,

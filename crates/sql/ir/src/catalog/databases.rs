@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 use super::load::touch_at;
 use super::{INFORMATION_SCHEMA, Object, PG_CATALOG, keys};
 use crate::acl::{Acl, DATABASE_OWNER, Granted, Privilege, Privileges, Protected};
+use crate::features::Feature;
 use crate::store::{Transaction, read_range};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
+use meridian_sql_types::version::PostgresVersion;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 /// The name of the database that every cluster has.
@@ -53,6 +55,12 @@ pub struct Properties {
     /// The name of the collation that `"default"` stands for, unless it is the built-in one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collation: Option<String>,
+    /// BUILTIN_LOCALE, if the locale provider is the built-in one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub builtin_locale: Option<String>,
+    /// `meridian.postgres_version`, unless it is 15.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub postgres_version: Option<u32>,
     /// IS_TEMPLATE
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_template: bool,
@@ -117,6 +125,13 @@ impl Database {
         }
     }
 
+    /// The version of PostgreSQL that it presents.
+    pub fn postgres_version(&self) -> PostgresVersion {
+        self.properties
+            .postgres_version
+            .map_or(PostgresVersion::V15, |_| PostgresVersion::V18)
+    }
+
     /// How it orders texts that have the collation `"default"`.
     pub fn collation(&self) -> Collation {
         let name = self.properties.collation.as_deref();
@@ -125,8 +140,12 @@ impl Database {
 
     /// Whether only ASCII letters of such texts have a case.
     pub fn has_ascii_ctype(&self) -> bool {
-        self.properties.icu_locale.is_none()
-            && matches!(self.properties.ctype.as_deref(), Some("C" | "POSIX"))
+        let ctype = self
+            .properties
+            .builtin_locale
+            .as_ref()
+            .or(self.properties.ctype.as_ref());
+        self.properties.icu_locale.is_none() && matches!(ctype.map(String::as_str), Some("C" | "POSIX"))
     }
 
     /// Decodes the record of a database.
@@ -250,6 +269,9 @@ impl Database {
     pub async fn add(mut self, txn: &dyn Transaction) -> SqlResult<()> {
         if Self::named(txn, &self.name, true).await?.is_some() {
             return Err(exists(&self.name));
+        }
+        if self.postgres_version().is_18() {
+            Feature::NewerSql.require(txn, "a database of version 18")?;
         }
         let counter = txn.get(vec![keys::next_database()], true).await?.pop().flatten();
         let number = match counter {

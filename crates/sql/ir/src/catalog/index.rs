@@ -70,6 +70,9 @@ pub struct Index {
     /// EXCLUDE: the operator of each column. No two rows satisfy all of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exclusion: Vec<String>,
+    /// WITHOUT OVERLAPS: that exclusion was declared as a PRIMARY KEY or UNIQUE.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_temporal: bool,
     /// WITH (…): `reloptions`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: StorageParameters,

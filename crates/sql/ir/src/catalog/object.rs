@@ -249,6 +249,11 @@ impl Object {
             Self::Type(found) => {
                 all.extend(found.as_domain().map(|domain| domain.array.0));
                 all.extend(found.checks().iter().map(|check| check.oid.0));
+                all.extend(
+                    found
+                        .as_domain()
+                        .and_then(|it| Some(it.not_null_constraint.as_ref()?.oid.0)),
+                );
             }
         }
         all

@@ -205,7 +205,7 @@ impl Table {
             Some('i') => self.indexes.iter().find(|index| index.is_replica_identity),
             Some(_) => None,
         };
-        found.filter(|index| !index.is_deferrable && !index.is_building)
+        found.filter(|index| !index.is_deferrable && !index.is_building && !index.is_temporal)
     }
 }
 

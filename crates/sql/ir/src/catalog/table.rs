@@ -118,7 +118,16 @@ impl Table {
         let triggers = self
             .trigger_constraints()
             .map(|(oid, found)| (found.name.as_str(), oid));
-        indexes.chain(checks).chain(keys).chain(triggers)
+        let not_nulls = self
+            .not_nulls()
+            .map(|(_, found)| (found.name.as_str(), found.oid));
+        indexes.chain(checks).chain(keys).chain(triggers).chain(not_nulls)
+    }
+
+    /// Its NOT NULL constraints, with their columns.
+    pub fn not_nulls(&self) -> impl Iterator<Item = (&Column, &super::NotNull)> {
+        let columns = self.columns.iter();
+        columns.filter_map(|column| Some((column, column.not_null_constraint.as_deref()?)))
     }
 
     /// The OID of the constraint with this name.

@@ -61,6 +61,9 @@ pub struct Domain {
     /// Whether NULL is refused.
     #[serde(default, skip_serializing_if = "is_false")]
     pub not_null: bool,
+    /// The constraint that refuses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_null_constraint: Option<Box<super::NotNull>>,
     /// The default of its columns, as SQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,

@@ -32,7 +32,11 @@ pub struct Env {
 
 impl Env {
     /// An environment without parameters or enclosing rows.
-    pub fn new(context: Arc<Context>, catalog: Arc<Catalog>) -> Self {
+    pub fn new(mut context: Arc<Context>, catalog: Arc<Catalog>) -> Self {
+        // Background work makes its own contexts, and must get the same stems as sessions.
+        if context.postgres_version < catalog.postgres_version() {
+            Arc::make_mut(&mut context).postgres_version = catalog.postgres_version();
+        }
         Self {
             context,
             catalog,

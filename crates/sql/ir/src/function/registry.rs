@@ -41,6 +41,10 @@ impl Registry {
         descriptors.extend(built_in::all().map(Descriptor::of_function));
         descriptors.extend(built_in::sets().map(Descriptor::of_set));
         descriptors.extend(built_in::aggregates().map(Descriptor::of_aggregate));
+        let newer = (built_in::newer::functions().map(Descriptor::of_function))
+            .chain(built_in::newer::SETS.iter().map(Descriptor::of_set))
+            .chain(built_in::newer::aggregates().map(Descriptor::of_aggregate));
+        descriptors.extend(newer.map(Descriptor::newer));
         descriptors.extend_from_slice(window::FUNCTIONS);
         let operators = built_in::operators().zip(OPERANDS.iter());
         descriptors.extend(operators.map(|(operator, args)| Descriptor::of_operator(operator, args)));

@@ -25,7 +25,7 @@ impl Lowering<'_> {
             check_options.iter_mut().map(|check| &mut check.condition),
             &columns,
         )?;
-        let mut set_can_wait = false;
+        let (mut set_can_wait, mut returns_old) = (false, false);
         let (input, operation) = match operation {
             logical::Operation::Insert {
                 mut values,
@@ -47,6 +47,7 @@ impl Lowering<'_> {
                 )
             }
             logical::Operation::Update { old, mut set } => {
+                returns_old = old.iter().any(|id| self.live_above(above).contains(id));
                 self.unread.extend(unread.iter().filter_map(|at| old.get(*at)));
                 let input = self.old_rows(input, old, above, &mut columns)?;
                 self.exprs(set.iter_mut().map(|(_, value)| value), &input.columns)?;
@@ -77,7 +78,7 @@ impl Lowering<'_> {
                 .is_none_or(|id| self.live_above(above).contains(id))
         };
         let returns_assigned = returns_rows
-            && matches!(&operation, Operation::Update(set) if set.iter().any(|(at, _)| is_returned(*at)));
+            && matches!(&operation, Operation::Update(set) if returns_old || set.iter().any(|(at, _)| is_returned(*at)));
         let modify = Modify {
             table,
             rules,

@@ -109,12 +109,16 @@ pub struct Merge {
     pub source: FromItem,
     pub condition: Expr,
     pub clauses: Vec<MergeClause>,
+    pub returning: Vec<SelectItem>,
 }
 
 /// `WHEN [NOT] MATCHED [AND condition] THEN action`
 #[derive(Debug, Clone, PartialEq)]
 pub struct MergeClause {
+    /// Whether there is a row of the target.
     pub matched: bool,
+    /// `NOT MATCHED BY SOURCE`: the source has none for it.
+    pub by_source: bool,
     pub condition: Option<Expr>,
     pub action: MergeAction,
 }

@@ -282,6 +282,8 @@ pub struct Call {
     /// | `NORMALIZE(a, NFC)`, `a IS NFC NORMALIZED` | `normalize(a, 'NFC')`, `is_normalized(…)` |
     /// | `COLLATION FOR (a)` | `pg_collation_for(a)` |
     pub sql_syntax: bool,
+    /// The clauses of SQL/JSON, if it has any.
+    pub json: Option<Box<super::JsonClauses>>,
 }
 
 impl Call {

@@ -35,10 +35,17 @@ pub struct MembershipChange {
     pub is_grant: bool,
     pub roles: Vec<Role>,
     pub members: Vec<Role>,
-    /// `WITH ADMIN OPTION` or `ADMIN OPTION FOR`
-    pub admin_option: bool,
+    pub options: MemberOptions,
     pub granted_by: Option<Role>,
     pub is_alter_group: bool,
+}
+
+/// `WITH {ADMIN | INHERIT | SET} …`. `REVOKE … OPTION FOR` makes one of them false.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct MemberOptions {
+    pub admin: Option<bool>,
+    pub inherit: Option<bool>,
+    pub set: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -97,8 +97,10 @@ pub struct ColumnDefinition {
     pub name: Ident,
     pub type_name: TypeName,
     pub compression: Option<Ident>,
+    pub storage: Option<Ident>,
     pub collation: Option<QualifiedName>,
-    /// In their order, and not checked for conflicts. Their names are dropped, as in PostgreSQL.
+    /// In their order, and not checked for conflicts. Their names are dropped, but a `NOT NULL`
+    /// with a name is among the constraints too.
     pub properties: Vec<(ColumnProperty, Location)>,
     /// In the form of table constraints: keys have this column as their column list.
     pub constraints: Vec<Constraint>,
@@ -111,6 +113,8 @@ pub enum ColumnProperty {
     Default(Expr),
     /// `GENERATED ALWAYS AS (…) STORED`
     Generated(Expr),
+    /// `GENERATED ALWAYS AS (…) [VIRTUAL]`
+    Virtual(Expr),
     Identity(Identity),
 }
 
@@ -130,6 +134,7 @@ pub struct Constraint {
     pub deferrable: bool,
     pub initially_deferred: bool,
     pub not_valid: bool,
+    pub not_enforced: bool,
     pub location: Location,
 }
 
@@ -137,6 +142,11 @@ pub struct Constraint {
 pub enum ConstraintKind {
     Check {
         expr: Expr,
+        no_inherit: bool,
+    },
+    NotNull {
+        /// There is none in `ALTER DOMAIN`.
+        column: Option<Ident>,
         no_inherit: bool,
     },
     /// `PRIMARY KEY` or `UNIQUE`
@@ -166,6 +176,8 @@ pub struct Key {
     pub primary: bool,
     pub nulls_not_distinct: bool,
     pub columns: Vec<Ident>,
+    /// The last column has `WITHOUT OVERLAPS`.
+    pub without_overlaps: bool,
     pub include: Vec<Ident>,
     pub parameters: Vec<Parameter>,
     pub tablespace: Option<Ident>,
@@ -282,6 +294,7 @@ pub enum ColumnAction {
     DropDefault,
     SetNotNull,
     DropNotNull,
+    SetExpression(Expr),
     DropExpression {
         if_exists: bool,
     },

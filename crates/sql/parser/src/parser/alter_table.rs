@@ -130,7 +130,13 @@ impl Parser<'_> {
                 cascade: self.cascade(),
             }
         } else if let Some(name) = self.after("alter constraint", Self::name)? {
+            if self.eat("inherit") || self.eat_phrase("no inherit") {
+                return Ok(TableAction::Unsupported("ALTER CONSTRAINT … [NO] INHERIT"));
+            }
             let attributes = self.attributes(false)?;
+            if attributes.enforced.is_some() {
+                return Ok(TableAction::Unsupported("ALTER CONSTRAINT … [NOT] ENFORCED"));
+            }
             attributes.allow_only("FOREIGN KEY", &["DEFERRABLE"])?;
             TableAction::AlterConstraint {
                 name,
@@ -261,6 +267,10 @@ impl Parser<'_> {
             ColumnAction::SetNotNull
         } else if self.eat_phrase("drop not null") {
             ColumnAction::DropNotNull
+        } else if self.eat_phrase("set expression as") {
+            ColumnAction::SetExpression(self.enclosed(Self::expr)?)
+        } else if self.eat_phrase("set statistics default") {
+            ColumnAction::SetStatistics(-1)
         } else if self.eat_phrase("drop expression") {
             ColumnAction::DropExpression {
                 if_exists: self.eat_phrase("if exists"),
@@ -275,7 +285,7 @@ impl Parser<'_> {
         } else if self.eat_phrase("set statistics") {
             ColumnAction::SetStatistics(self.signed_integer()?)
         } else if self.eat_phrase("set storage") {
-            ColumnAction::SetStorage(self.name()?)
+            ColumnAction::SetStorage(self.compression()?)
         } else if self.eat_phrase("set compression") {
             ColumnAction::SetCompression(self.compression()?)
         } else if self.peek(1) == "(" && self.eat("set") {

@@ -23,19 +23,26 @@ impl Parser<'_> {
     /// The parentheses after the name of a function.
     pub(super) fn call(&mut self, name: QualifiedName) -> SqlResult<Box<Call>> {
         let mut call = Box::new(Call::new(name, Vec::new()));
+        let form = call.json_form().filter(|_| !self.is_legacy());
         self.expect("(")?;
         call.star = self.eat("*");
-        if !call.star && !self.at(")") {
+        if !call.star && !self.at(")") && !self.at("returning") {
             call.distinct = self.eat("distinct");
             let has_quantifier = call.distinct || self.eat("all");
             loop {
                 call.variadic = !has_quantifier && self.eat("variadic");
                 call.arguments.push(self.argument()?);
+                if let Some(form) = form {
+                    self.json_argument_end(form, &mut call)?;
+                }
                 if call.variadic || !self.eat(",") {
                     break;
                 }
             }
             call.order_by = self.order_by()?;
+        }
+        if let Some(form) = form {
+            self.json_clauses(form, &mut call)?;
         }
         self.expect(")")?;
         Ok(call)

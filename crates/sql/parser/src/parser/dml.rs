@@ -40,8 +40,16 @@ impl Parser<'_> {
             overriding: if has_source { self.overriding() } else { None },
             source: self.when(has_source, Self::query)?.map(Box::new),
             on_conflict: self.when(self.at("on"), Self::on_conflict)?,
-            returning: self.list_after("returning", Self::select_item)?,
+            returning: self.returning()?,
         })
+    }
+
+    fn returning(&mut self) -> SqlResult<Vec<SelectItem>> {
+        if self.after("returning with", Self::skip_parentheses)?.is_some() {
+            self.unsupported = Some("RETURNING WITH");
+            return self.list(Self::select_item);
+        }
+        self.list_after("returning", Self::select_item)
     }
 
     fn overriding(&mut self) -> Option<Overriding> {
@@ -129,7 +137,7 @@ impl Parser<'_> {
             assignments: self.assignments()?,
             from: self.list_after("from", Self::table_reference)?,
             filter: self.after("where", Self::row_filter)?,
-            returning: self.list_after("returning", Self::select_item)?,
+            returning: self.returning()?,
         })
     }
 
@@ -141,7 +149,7 @@ impl Parser<'_> {
             alias: self.target_alias()?,
             using: self.list_after("using", Self::table_reference)?,
             filter: self.after("where", Self::row_filter)?,
-            returning: self.list_after("returning", Self::select_item)?,
+            returning: self.returning()?,
         })
     }
 
@@ -154,10 +162,14 @@ impl Parser<'_> {
         let (condition, mut clauses) = (self.expr()?, Vec::new());
         while clauses.is_empty() || self.at("when") {
             let matched = self.expect_choice(&[("when matched", true), ("when not matched", false)])?;
+            let by_source =
+                !matched && self.word_choice(&[("by source", true), ("by target", false)]) == Some(true);
+            let matched = matched || by_source;
             let condition = self.after("and", Self::expr)?;
             self.expect("then")?;
             clauses.push(MergeClause {
                 matched,
+                by_source,
                 condition,
                 action: self.merge_action(matched)?,
             });
@@ -169,6 +181,7 @@ impl Parser<'_> {
             source,
             condition,
             clauses,
+            returning: self.returning()?,
         })
     }
 

@@ -226,6 +226,9 @@ impl Parser<'_> {
             Precedence::Or | Precedence::And => self.connective(left, precedence)?,
             Precedence::Is => self.is_test(left, operators)?,
             Precedence::Pattern if !self.at("operator") => self.predicate(Box::new(left))?,
+            Precedence::TimeZone if self.eat_phrase("at local") => {
+                keyword_call("timezone", vec![left], location)
+            }
             Precedence::TimeZone => {
                 self.expect("at time zone")?;
                 keyword_call(
@@ -336,6 +339,9 @@ impl Parser<'_> {
                 negated,
                 test,
             });
+        }
+        if self.eat_words("json") {
+            return Ok(self.is_json(operand, negated, location));
         }
         let mut arguments = vec![operand];
         arguments.extend(self.when(!self.at("normalized"), Self::normal_form)?);

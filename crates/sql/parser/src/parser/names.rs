@@ -37,6 +37,28 @@ impl Parser<'_> {
         self.token(0).source(self.tokens.text).eq_ignore_ascii_case(word)
     }
 
+    /// Takes all words of a phrase, or none. They need not be keywords of PostgreSQL 15.
+    pub(super) fn eat_words(&mut self, phrase: &str) -> bool {
+        let is_next = |(ahead, word): (usize, &str)| {
+            self.token(ahead)
+                .source(self.tokens.text)
+                .eq_ignore_ascii_case(word)
+        };
+        let is_whole = phrase.split(' ').enumerate().all(is_next);
+        if is_whole {
+            self.index += phrase.split(' ').count();
+        }
+        is_whole
+    }
+
+    /// Like [`Self::choice`], for such words.
+    pub(super) fn word_choice<T: Copy>(&mut self, phrases: &[(&str, T)]) -> Option<T> {
+        phrases
+            .iter()
+            .find(|(phrase, _)| self.eat_words(phrase))
+            .map(|(_, value)| *value)
+    }
+
     /// Takes the next token as a name if it is allowed to be one.
     pub(super) fn word(&mut self, is_allowed: bool) -> SqlResult<Ident> {
         self.require(is_allowed || self.is_legacy() && (self.token(0).is_word() || self.at_string()))?;

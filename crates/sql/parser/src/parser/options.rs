@@ -101,7 +101,8 @@ impl Parser<'_> {
             let name = if self.eat_phrase("connection limit") {
                 "connection_limit".to_owned()
             } else {
-                self.word(is_name)?.value
+                let first = self.word(is_name)?;
+                self.dotted(first)?.join(".")
             };
             self.eat("=");
             let is_default = self.eat("default");

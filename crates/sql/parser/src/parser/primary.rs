@@ -150,6 +150,13 @@ impl Parser<'_> {
         if self.at_string() {
             return Ok(cast(self.string_literal()?, TypeName::new(name)));
         }
+        if name.schema.is_none()
+            && name.name == "json_array"
+            && matches!(self.peek(1), "select" | "with" | "values" | "table")
+            && self.token(0).opens_query
+        {
+            return self.json_array_of_query(location);
+        }
         let mut call = self.call(name)?;
         if self.at_string() {
             let is_plain = !call.distinct

@@ -19,14 +19,18 @@ const UNSUPPORTED: &[&str] = &[
 impl Parser<'_> {
     pub(super) fn grant(&mut self) -> SqlResult<Statement> {
         let verb = self.peek(0).to_ascii_uppercase();
-        if self.eat_phrase("revoke admin option for") {
+        if self.at("revoke") && self.peek(1) != "grant" && self.peek(2) == "option" {
+            self.advance();
+            let mut options = MemberOptions::default();
+            *self.member_option(&mut options)? = Some(false);
+            self.expect("option for")?;
             let roles = self.list(Self::privilege)?;
-            return self.membership(false, roles, true);
+            return self.membership(false, roles, options);
         }
         let mut change = self.privileges()?;
         if !self.eat("on") {
             self.require(!change.grant_option)?;
-            return self.membership(change.is_grant, change.privileges, false);
+            return self.membership(change.is_grant, change.privileges, MemberOptions::default());
         }
         // A table may be called `type` or `schema`.
         let has_kind = !self.is_name(0) || !matches!(self.peek(1), "to" | "from" | "," | ".");

@@ -67,7 +67,7 @@ impl Parser<'_> {
             is_grant: self.expect_choice(&[("add user", true), ("drop user", false)])?,
             roles: vec![role],
             members: self.list(Self::role)?,
-            admin_option: false,
+            options: MemberOptions::default(),
             granted_by: None,
             is_alter_group: true,
         })))
@@ -90,18 +90,23 @@ impl Parser<'_> {
         }))
     }
 
-    /// From `TO` or `FROM` on. The roles were read as privileges. `admin_option`: whether REVOKE
-    /// takes only that.
+    /// From `TO` or `FROM` on. The roles were read as privileges. `options`: what REVOKE takes
+    /// instead of the membership.
     pub(super) fn membership(
         &mut self,
         is_grant: bool,
         granted: Vec<Privilege>,
-        admin_option: bool,
+        mut options: MemberOptions,
     ) -> SqlResult<Statement> {
         self.require(granted.iter().all(|role| role.name.is_some()))?;
         self.expect(if is_grant { "to" } else { "from" })?;
         let members = self.list(Self::role)?;
-        let admin_option = admin_option || is_grant && self.eat_phrase("with admin option");
+        let mut has_option = is_grant && self.eat("with");
+        while has_option {
+            let option = self.member_option(&mut options)?;
+            *option = Some(self.expect_choice(&[("option", true), ("true", true), ("false", false)])?);
+            has_option = self.eat(",");
+        }
         let granted_by = self.after("granted by", Self::role)?;
         // No membership depends on another.
         if !is_grant {
@@ -116,10 +121,24 @@ impl Parser<'_> {
             is_grant,
             roles: roles.map(Role::Named).collect(),
             members,
-            admin_option,
+            options,
             granted_by,
             is_alter_group: false,
         })))
+    }
+
+    /// The option of a membership that the next word names.
+    pub(super) fn member_option<'o>(
+        &mut self,
+        options: &'o mut MemberOptions,
+    ) -> SqlResult<&'o mut Option<bool>> {
+        let name = self.label()?;
+        match name.value.as_str() {
+            "admin" => Ok(&mut options.admin),
+            "inherit" => Ok(&mut options.inherit),
+            "set" => Ok(&mut options.set),
+            other => Err(self.syntax_error(name.location, &format!("unrecognized role option \"{other}\""))),
+        }
     }
 
     /// A name that a role has or gets, and no word that stands for one.

@@ -29,6 +29,11 @@ pub fn inherited_from(catalog: &Catalog, part: Target) -> Option<Target> {
             let check = check.and_then(|own| parent.checks.iter().find(|check| check.name == own.name));
             let key = table.foreign_keys.iter().find(|key| key.oid == oid);
             let whole = (check.map(|check| check.oid))
+                .or_else(|| {
+                    let (column, _) = table.not_nulls().find(|(_, found)| found.oid == oid)?;
+                    let column = parent.columns.get(parent.position_like(table, column.id)?)?;
+                    Some(column.not_null_constraint.as_ref()?.oid)
+                })
                 .or_else(|| key?.inherited_from)
                 .or_else(|| index(oid)?.inherited_from)?;
             match parent
@@ -54,7 +59,10 @@ pub(super) fn listed(catalog: &Catalog, found: Dependency) -> Vec<(Target, &'sta
     let table = found.dependent.object(catalog).and_then(|oid| catalog.table(oid));
     match (found.dependent, table) {
         (Target::Column(..), _) | (_, None) => Vec::new(),
-        (Target::Constraint(_, oid), Some(table)) if table.checks.iter().any(|it| it.oid == oid) => {
+        (Target::Constraint(_, oid), Some(table))
+            if table.checks.iter().any(|it| it.oid == oid)
+                || table.not_nulls().any(|(_, it)| it.oid == oid) =>
+        {
             Vec::new()
         }
         (_, Some(table)) => vec![(found.referenced, "P"), (Target::Object(table.oid), "S")],

@@ -24,7 +24,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         constraint_type: varchar = constraint.declared().map_or("CHECK", |found| found.kind().1),
         is_deferrable: yes_or_no = constraint.initially_deferred().is_some(),
         initially_deferred: yes_or_no = constraint.initially_deferred() == Some(true),
-        enforced: yes_or_no = true,
+        enforced: yes_or_no = constraint.declared().is_none_or(|found| found.is_enforced()),
         nulls_distinct: yes_or_no = constraint.nulls_distinct(env),
     },
     relation! {
@@ -65,7 +65,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         INFORMATION_SCHEMA.constraint_table_usage = 13305,
             keys = &[keys::referenced_name("table_name"), keys::constraint_name("constraint_name")];
         |env, scope| for (constraint, table) in
-            used_tables(env, scope).filter(|(it, _)| it.check().is_none());
+            used_tables(env, scope).filter(|(it, _)| !it.is_check());
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(table.schema),
         table_name: name = &table.name,
@@ -123,7 +123,12 @@ impl<'a> Listed<'a> {
 
     fn clause(self, env: &Env) -> String {
         match self {
-            Self::Declared(found) => found.clauses(env, false),
+            Self::Declared(found) => match found.check().filter(|_| env.context.postgres_version.is_18()) {
+                Some(check) => {
+                    crate::expressions::shown(env, Some(found.table), &check.condition, None, false)
+                }
+                None => found.clauses(env, false),
+            },
             Self::NotNull(column) => format!("{} IS NOT NULL", column.name),
         }
     }
@@ -163,12 +168,16 @@ fn with_not_null<'a>(
 ) -> impl Iterator<Item = (&'a Table, String, Listed<'a>)> {
     let mut all = Vec::new();
     for table in tables(env, scope, needed) {
-        let declared = of_table(table).filter(|found| found.kind().0 != "t");
+        let declared = of_table(table).filter(|found| !matches!(found.kind().0, "t" | "n"));
         all.extend(declared.map(|found| (table, found.name.to_owned(), Listed::Declared(found))));
-        for column in table.visible().filter(|column| column.not_null) {
+        for column in table.visible().filter(|column| column.refuses_null()) {
+            let name = column
+                .not_null_constraint
+                .as_ref()
+                .map(|found| found.name.clone());
             all.push((
                 table,
-                format!("{}_{}_{}_not_null", table.schema, table.oid, column.id),
+                name.unwrap_or_else(|| format!("{}_{}_{}_not_null", table.schema, table.oid, column.id)),
                 Listed::NotNull(column),
             ));
         }
@@ -179,7 +188,7 @@ fn with_not_null<'a>(
 fn key_columns<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Constraint<'a>, usize, &'a Column)> {
     let keys = tables(env, scope, FOR_COLUMNS)
         .flat_map(of_table)
-        .filter(|found| found.check().is_none());
+        .filter(|found| !found.is_check());
     keys.flat_map(|key| {
         key.columns(env)
             .into_iter()

@@ -152,7 +152,9 @@ fn listed<'a>(env: &Env, object: &'a Object, entries: Vec<Granted>, with_public:
     for entry in entries {
         if is_enabled(env, &entry.to) || is_enabled(env, &entry.by) || with_public && entry.to == PUBLIC {
             let is_owner = env.context.roles.has(&entry.to, shown_owner(env, object.owner()));
-            all.extend(entry.privileges.iter().map(|privilege| Grant {
+            // The standard has no MAINTAIN.
+            let standard = entry.privileges.iter().filter(|it| *it != Privilege::Maintain);
+            all.extend(standard.map(|privilege| Grant {
                 object,
                 to: entry.to.clone(),
                 by: entry.by.clone(),

@@ -10,7 +10,7 @@ use meridian_sql_binder::Found;
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{Object, Table};
-use meridian_sql_ir::privileges::{Protected, owns, refusal, require_owner};
+use meridian_sql_ir::privileges::{Privilege, Protected, may, refusal, require_maintain, require_owner};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
@@ -66,7 +66,7 @@ impl EngineSession {
             .env
             .catalog
             .object(table.oid)
-            .map_or(Ok(()), |object| require_owner(&self.context, object))?;
+            .map_or(Ok(()), |object| require_maintain(&self.context, object))?;
         let mode = LockMode::AccessExclusive;
         match self.open.as_ref().filter(|open| open.locks_writes()) {
             Some(open) => {
@@ -294,10 +294,11 @@ fn partition_targets<'f>(frame: &'f Frame, target: &Target) -> Vec<(&'f str, Tar
     targets.collect()
 }
 
-/// Whether the user owns an object, or its database.
+/// Whether the user has MAINTAIN on an object, or owns its database.
 fn may_maintain(frame: &Frame, object: &Object) -> bool {
     let (roles, user) = (&frame.env.context.roles, &frame.env.context.user);
-    owns(roles, user, object) || Protected::database(&frame.env.catalog.database).is_owned_by(roles, user)
+    may(roles, user, object, Privilege::Maintain)
+        || Protected::database(&frame.env.catalog.database).is_owned_by(roles, user)
 }
 
 /// Looks up a relation and its columns.

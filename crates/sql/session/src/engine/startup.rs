@@ -72,6 +72,7 @@ pub(super) fn initial_context(
         client_address: address.to_owned(),
         directory: engine.directory.clone(),
         database: engine.options.database.clone(),
+        postgres_version: engine.known_catalog().postgres_version(),
         clock: Clock::new(engine.clock.clone()),
         transaction_time: now,
         statement_time: now,
@@ -123,6 +124,10 @@ pub(super) fn initial_context(
         ("lc_ctype", &properties.ctype),
     ] {
         locale.iter().for_each(|locale| settings.publish(name, locale));
+    }
+    if context.postgres_version.is_18() {
+        settings.publish("server_version", "18.0");
+        settings.publish("server_version_num", "180000");
     }
     settings.keep_as_initial(sources);
     // From here on, the limits of the tenant are fixed.

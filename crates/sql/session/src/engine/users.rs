@@ -64,7 +64,9 @@ impl EngineSession {
             && let [value] = values.as_slice()
             && let (role, roles) = (value.text(), &self.context.roles)
             && role != "none"
-            && !(roles.exists(&role) && name == "role" && roles.is_member(self.context.session_user(), &role))
+            && !(roles.exists(&role)
+                && name == "role"
+                && roles.may_become(self.context.session_user(), &role))
             && !(roles.exists(&role) && roles.is_superuser(self.context.session_user()))
         {
             self.engine.read_roles().await?;

@@ -513,7 +513,7 @@ fn constraints_named(
 
 /// The argument of [`WAIT_FOR_JOB`].
 pub(super) fn job_argument(call: &ast::Call) -> SqlResult<&ast::Expr> {
-    // `sql_syntax` matters only for printing.
+    // `sql_syntax` matters only for printing, and only the forms of SQL/JSON have `json`.
     let ast::Call {
         name,
         arguments,
@@ -525,6 +525,7 @@ pub(super) fn job_argument(call: &ast::Call) -> SqlResult<&ast::Expr> {
         filter,
         over,
         sql_syntax: _,
+        json: _,
     } = call;
     let is_plain = !(*star || *distinct || *variadic || *within_group)
         && order_by.is_empty()

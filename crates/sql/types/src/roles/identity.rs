@@ -96,7 +96,7 @@ impl Context {
             let what = format!("role \"{name}\" does not exist");
             return Err(SqlError::invalid_value(what));
         }
-        if self.roles.is_superuser(from) || setting == ROLE && self.roles.is_member(from, name) {
+        if self.roles.is_superuser(from) || setting == ROLE && self.roles.may_become(from, name) {
             return Ok(());
         }
         let what = format!("permission denied to set {what} \"{name}\"");

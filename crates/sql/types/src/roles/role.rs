@@ -17,9 +17,12 @@ pub const SIGNAL_BACKEND: &str = "pg_signal_backend";
 pub const MONITOR: &str = "pg_monitor";
 /// The predefined role that may run CHECKPOINT.
 pub const CHECKPOINT: &str = "pg_checkpoint";
+/// The predefined role that has MAINTAIN on every table.
+pub const MAINTAIN: &str = "pg_maintain";
 /// The predefined roles that can have members, with their OIDs.
-pub const PREDEFINED: [(&str, u32); 7] = [
+pub const PREDEFINED: [(&str, u32); 8] = [
     (CHECKPOINT, 4544),
+    (MAINTAIN, 6337),
     (MONITOR, 3373),
     (READ_ALL_DATA, 6181),
     (READ_ALL_SETTINGS, 3374),
@@ -43,6 +46,15 @@ impl fmt::Debug for Verifier {
     }
 }
 
+/// What `GRANT … WITH INHERIT` and `WITH SET` have said about a membership.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MembershipOptions {
+    /// Whether the member has the privileges of the role. `None`: as its attribute INHERIT says.
+    pub inherit: Option<bool>,
+    /// SET FALSE: the member may not become the role.
+    pub refuses_set: bool,
+}
+
 /// A user or a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
@@ -58,6 +70,8 @@ pub struct Role {
     pub administers: BTreeSet<String>,
     /// The grantor of each of them, if known.
     pub grantors: BTreeMap<String, String>,
+    /// The options of those that have any.
+    pub options: BTreeMap<String, MembershipOptions>,
     /// NOINHERIT: it has the privileges of its roles only after SET ROLE.
     pub is_noinherit: bool,
     /// CREATEDB
@@ -83,11 +97,30 @@ pub struct Role {
 }
 
 impl Role {
+    /// The options of a direct membership.
+    pub fn options_in(&self, role: &str) -> MembershipOptions {
+        self.options.get(role).copied().unwrap_or_default()
+    }
+
+    /// Replaces the options of a direct membership.
+    pub fn set_options_in(&mut self, role: &str, options: MembershipOptions) {
+        match options == MembershipOptions::default() {
+            true => self.options.remove(role),
+            false => self.options.insert(role.to_owned(), options),
+        };
+    }
+
+    /// Whether a direct membership gives it the privileges of the role.
+    pub fn inherits_from(&self, role: &str) -> bool {
+        self.options_in(role).inherit.unwrap_or(!self.is_noinherit)
+    }
+
     /// Ends a direct membership.
     pub fn leave(&mut self, role: &str) {
         self.member_of.retain(|of| of != role);
         self.administers.remove(role);
         self.grantors.remove(role);
+        self.options.remove(role);
     }
 
     /// Follows the new name of a role, which may be this one.
@@ -98,6 +131,9 @@ impl Role {
         }
         if self.administers.remove(old) {
             self.administers.insert(new.to_owned());
+        }
+        if let Some(options) = self.options.remove(old) {
+            self.options.insert(new.to_owned(), options);
         }
         if let Some(grantor) = self.grantors.remove(old) {
             self.grantors.insert(new.to_owned(), grantor);

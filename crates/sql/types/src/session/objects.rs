@@ -43,6 +43,8 @@ pub struct SessionObjects {
     last_commit: Mutex<Vec<Hop>>,
     /// The earliest timestamp that the next UUID of version 1 may have.
     pub next_uuid_ticks: AtomicI64,
+    /// The same for version 7, in 4,096ths of a millisecond since 1970.
+    pub next_uuid_v7_ticks: AtomicI64,
     /// What the engine keeps for routines: their compiled bodies, and the counts of statements.
     pub routines: OnceLock<Box<dyn Any + Send + Sync>>,
 }

@@ -66,6 +66,7 @@ impl Ddl<'_> {
             // Only the rows that are inserted through the parent get values from its identity.
             default: column.default.clone().filter(|_| column.identity.is_none()),
             generated: column.generated.clone(),
+            is_virtual: column.is_virtual,
             collation: column.collation.clone(),
             storage: column.storage,
             compression: column.compression,
@@ -111,7 +112,7 @@ impl Ddl<'_> {
             table.checks.push(Check { oid, ..check.clone() });
             return Ok(());
         };
-        if own.condition != check.condition {
+        if own.condition != check.condition || own.is_not_enforced && !check.is_not_enforced {
             let what = format!(
                 "child table \"{table_name}\" has different definition for check constraint \"{name}\""
             );

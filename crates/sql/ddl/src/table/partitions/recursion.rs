@@ -196,7 +196,9 @@ impl Ddl<'_> {
             }
             TableAction::RenameColumn { from, to } => rename_column(table, &from.value, &to.value)?,
             TableAction::RenameConstraint { from, to }
-                if root.checks.iter().any(|check| check.name == to.value) =>
+                if root.checks.iter().any(|check| check.name == to.value)
+                    || root.not_nulls().any(|(_, it)| it.name == to.value)
+                        && table.not_nulls().any(|(_, it)| it.name == from.value) =>
             {
                 self.rename_constraint(table, &from.value, &to.value)?;
             }
@@ -337,7 +339,11 @@ fn followed(mut own: Column, like: &Column, action: &ColumnAction) -> Column {
         ColumnAction::SetDefault(_) | ColumnAction::DropDefault if own.identity.is_none() => {
             own.default.clone_from(&like.default)
         }
-        ColumnAction::DropNotNull => own.not_null = like.not_null,
+        ColumnAction::DropNotNull => {
+            own.not_null = like.not_null;
+            own.not_null_constraint.take_if(|_| !like.not_null);
+        }
+        ColumnAction::SetExpression(_) => own.generated.clone_from(&like.generated),
         ColumnAction::DropExpression { .. } => own.generated = None,
         ColumnAction::SetStatistics(_) => own.statistics_target = like.statistics_target,
         ColumnAction::SetStorage(_) => own.storage = like.storage,
@@ -390,7 +396,10 @@ fn must_recurse(table: &Table, action: &TableAction) -> bool {
         }
         TableAction::AlterColumn { action, .. } => matches!(
             action,
-            ColumnAction::SetType { .. } | ColumnAction::DropNotNull | ColumnAction::DropExpression { .. }
+            ColumnAction::SetType { .. }
+                | ColumnAction::DropNotNull
+                | ColumnAction::SetExpression(_)
+                | ColumnAction::DropExpression { .. }
         ),
         TableAction::AddConstraint(added) => matches!(added.kind, ConstraintKind::Check { .. }),
         TableAction::RenameConstraint { from: name, .. }
@@ -428,7 +437,7 @@ fn check_in_partition(table: &Table, parent: &Table, action: &TableAction) -> Sq
                 .hint("Alter the constraint of its parent.")
         }
         TableAction::AlterColumn { name, action } => match (action, find_column(parent, &name.value)) {
-            (ColumnAction::SetType { .. }, Some(_)) => {
+            (ColumnAction::SetType { .. } | ColumnAction::SetExpression(_), Some(_)) => {
                 invalid_table(format!("cannot alter inherited column \"{}\"", name.value))
             }
             (ColumnAction::DropExpression { .. }, Some(_)) => {

@@ -66,6 +66,7 @@ pub(super) fn fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
         name: old.name.clone(),
         ty: old.ty,
         not_null: old.not_null,
+        not_null_constraint: old.not_null_constraint.clone(),
         default: old.default.clone(),
         identity: old.identity,
         // An expression is only dropped, or rewritten for new names.

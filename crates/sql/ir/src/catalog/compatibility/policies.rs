@@ -24,7 +24,7 @@ impl WrittenBy {
     pub fn user(user: &str, table: &Table, roles: &Roles) -> Self {
         let role = roles.get(user);
         // Every write asks, and `Roles::has` would allocate to find the indirect members.
-        let inherits = role.is_some_and(|role| !role.is_noinherit);
+        let inherits = role.is_some_and(|role| role.inherits_from(&table.owner));
         if roles.is_superuser(user) || role.is_some_and(|role| role.bypasses_row_security) {
             Self::Exempt
         } else if table.owner == user || inherits && roles.direct(user).any(|group| group == table.owner) {

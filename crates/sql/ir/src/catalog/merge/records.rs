@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_sql_types::roles::{Role, Roles, is_predefined};
+use meridian_sql_types::roles::{MembershipOptions, Role, Roles, is_predefined};
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::fields::{self, changed};
@@ -100,10 +100,16 @@ fn privileged<'a>(roles: &'a Roles, name: &'a str) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// The admin option and the grantor of a direct membership.
-fn membership<'a>(member: &'a Role, group: &str) -> Option<(bool, Option<&'a String>)> {
+/// The admin option, the grantor and the other options of a direct membership.
+fn membership<'a>(member: &'a Role, group: &str) -> Option<(bool, Option<&'a String>, MembershipOptions)> {
     let is_member = member.member_of.iter().any(|known| known == group);
-    is_member.then(|| (member.administers.contains(group), member.grantors.get(group)))
+    is_member.then(|| {
+        (
+            member.administers.contains(group),
+            member.grantors.get(group),
+            member.options_in(group),
+        )
+    })
 }
 
 fn merge_role(versions: [&Role; 3]) -> Option<Role> {
@@ -124,10 +130,12 @@ fn merge_role(versions: [&Role; 3]) -> Option<Role> {
         .iter()
         .filter(|group| !theirs.member_of.contains(group));
     for group in theirs.member_of.iter().chain(only_ours) {
-        let Some((is_admin, grantor)) = changed(versions.map(|version| membership(version, group)))? else {
+        let Some((is_admin, grantor, options)) = changed(versions.map(|version| membership(version, group)))?
+        else {
             continue;
         };
         merged.member_of.push(group.clone());
+        merged.set_options_in(group, options);
         merged.administers.extend(is_admin.then(|| group.clone()));
         merged
             .grantors

@@ -113,6 +113,7 @@ fn create_child(catalog: &mut Catalog) {
         is_deferred: false,
         is_unchecked: false,
         on_delete_columns: Vec::new(),
+        is_not_enforced: false,
     });
     catalog.insert(Object::Table(child));
 }

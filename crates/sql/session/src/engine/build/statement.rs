@@ -30,7 +30,8 @@ impl EngineSession {
             // A job cannot tell duplicates in the index of a deferrable constraint.
             Some(Ddl::AlterTable(alter)) => match alter.actions.as_slice() {
                 [TableAction::AddConstraint(added)] => {
-                    !added.deferrable && matches!(&added.kind, ConstraintKind::Key(key) if !key.primary)
+                    !added.deferrable
+                        && matches!(&added.kind, ConstraintKind::Key(key) if !key.primary && !key.without_overlaps)
                 }
                 _ => false,
             },

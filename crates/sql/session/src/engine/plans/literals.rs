@@ -90,7 +90,11 @@ fn written(literal: &Literal, text: &str) -> Option<(usize, Oid)> {
             let sign = usize::from(text.starts_with('-'));
             let length = sign + text.bytes().skip(sign).take_while(u8::is_ascii_digit).count();
             let ty = i32::try_from(*value).map_or(Oid::INT8, |_| Oid::INT4);
-            (text.get(..length)?.parse::<i64>() == Ok(*value)).then_some((length, ty))
+            // The digits of `0x0` or `0_0` go on.
+            let is_whole = !text
+                .get(length..)?
+                .starts_with(|next: char| next == '_' || next.is_ascii_alphabetic());
+            (is_whole && text.get(..length)?.parse::<i64>() == Ok(*value)).then_some((length, ty))
         }
         Literal::Numeric(digits) => text
             .starts_with(digits.as_str())

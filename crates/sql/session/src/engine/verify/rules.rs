@@ -69,6 +69,7 @@ impl<'a> Rules<'a> {
         }
         let context = Context {
             database: env.context.database.clone(),
+            postgres_version: env.catalog.postgres_version(),
             memory: env.context.memory.clone(),
             roles: Arc::new(Roles::new([])),
             ..Context::default()

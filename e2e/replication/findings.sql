@@ -28,22 +28,23 @@ INSERT INTO film VALUES (1, ''), (2, repeat(repeat('f', 1 << 14), 1 << 14) || 'f
 
 CREATE TABLE post (id int PRIMARY KEY, body text, words tsvector, j jsonb);
 INSERT INTO post VALUES (1, 'added', to_tsvector('english', 'added'));
-CREATE TABLE modern (id uuid PRIMARY KEY DEFAULT uuidv7());
+CREATE TABLE modern (id text PRIMARY KEY DEFAULT unicode_version());
 CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY RANGE (id);
 CREATE UNLOGGED TABLE part PARTITION OF parted DEFAULT;
 
 CREATE FUNCTION in_trigger() RETURNS trigger LANGUAGE plpgsql AS $$
-    BEGIN new.body := json_value(new.j, '$.name'); RETURN new; END $$;
+    BEGIN new.body := unicode_assigned(new.j ->> 'name'); RETURN new; END $$;
 CREATE TRIGGER named BEFORE INSERT ON post FOR EACH ROW EXECUTE FUNCTION in_trigger();
 CREATE PROCEDURE in_loop() LANGUAGE plpgsql AS $$
-    DECLARE r record; BEGIN FOR r IN TABLE tagged LOOP RAISE NOTICE '%', array_sort(r.tags); END LOOP; END $$;
-CREATE FUNCTION in_sql() RETURNS int LANGUAGE sql AS 'SELECT any_value(id) FROM post';
-CREATE PROCEDURE in_dynamic() LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT uuidv7()'; END $$;
+    DECLARE r record; BEGIN FOR r IN TABLE tagged LOOP RAISE NOTICE '%', unicode_assigned(r.tags::text); END LOOP; END $$;
+CREATE FUNCTION in_sql() RETURNS int LANGUAGE sql AS 'SELECT hashbool(id > 0) FROM post';
+CREATE PROCEDURE in_dynamic() LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT unicode_version()'; END $$;
 CREATE PROCEDURE in_temporary() LANGUAGE plpgsql AS $$
-    BEGIN CREATE TEMP TABLE own (j jsonb); PERFORM json_query(j, '$') FROM own; END $$;
-CREATE PROCEDURE in_catalog() LANGUAGE plpgsql AS 'BEGIN PERFORM FROM pg_stat_io; END';
-CREATE PROCEDURE in_syntax(t text) LANGUAGE plpgsql AS 'BEGIN ASSERT t IS JSON; END';
-CREATE PROCEDURE in_overload() LANGUAGE plpgsql AS 'DECLARE n int := random(1, 6); BEGIN END';
+    BEGIN CREATE TEMP TABLE own (j jsonb); PERFORM unicode_assigned(j::text) FROM own; END $$;
+CREATE PROCEDURE in_catalog() LANGUAGE plpgsql AS 'BEGIN PERFORM FROM pg_wait_events; END';
+CREATE PROCEDURE in_syntax(t text) LANGUAGE plpgsql AS
+    'BEGIN DELETE FROM post RETURNING WITH (OLD AS o) o.body INTO t; END';
+CREATE PROCEDURE in_overload() LANGUAGE plpgsql AS 'DECLARE r record := max(ROW(1, 6)); BEGIN END';
 
 CREATE FUNCTION harmless() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE

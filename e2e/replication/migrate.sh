@@ -9,7 +9,7 @@ kv_cli=$(realpath "$1")
 mkdir -p "$2"
 kept=$(realpath "$2")
 parts=("${@:3}")
-((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated details partitions shop)
+((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated newer details partitions shop)
 patience=${PATIENCE:-180}
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/servers.sh"
@@ -62,10 +62,9 @@ part_report() {
     migrate 1
     says 'problem: .*role "office" does not exist' 'problem: .*\(id\)=\(7\) of public.visit.*visit_url_idx' \
         'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
-        'unsupported: the column words of public.post .*stems' 'unsupported: table modern' \
-        'unsupported: .*public.part .*unlogged' 'note: .*collation de-DE' \
+        'unsupported: table modern' 'unsupported: .*public.part .*unlogged' 'note: .*collation de-DE' \
         'unsupported: routine public.in_'{trigger,loop,sql,dynamic,temporary,catalog,syntax,overload}
-    omits '(problem|unsupported): .*(harmless|public.short|tagged_tags_idx|curve_points_key)'
+    omits '(problem|unsupported): .*(harmless|stems|public.short|tagged_tags_idx|curve_points_key)'
     expect "$from" 'SELECT count(*) FROM pg_publication' 0
     expect "$through" "SELECT to_regclass('visit') IS NULL" t
 
@@ -77,7 +76,6 @@ part_report() {
     follow_advice
     sql "$from" -c 'ALTER DATABASE report SET default_transaction_read_only = on'
     migrate 0 --cutover
-    sql "$through" -c "UPDATE post SET words = to_tsvector('english', body)"
     alike "SELECT id FROM post WHERE words @@ to_tsquery('english', 'added')" 'SHOW TimeZone' \
         "SELECT has_table_privilege('clerk', 'visit', 'SELECT')"
 }
@@ -150,6 +148,20 @@ part_generated() {
     sql "$owner" -c 'UPDATE t SET id = id'
     migrate 0 --cutover
     alike 'TABLE t'
+}
+
+# The target must have version 18, and is created so. Then the schemas of 18 move.
+part_newer() {
+    sql "$owner" --file "$here/../../crates/sql/gateway/tests/formats/version-18.sql" \
+        -c 'ALTER TABLE room DROP pillows, REPLICA IDENTITY FULL'
+    sql "$meridian_server/postgres" -c 'DROP DATABASE newer' -c 'CREATE DATABASE newer'
+    migrate 1
+    says 'problem: .*has version 15'
+    sql "$meridian_server/postgres" -c 'DROP DATABASE newer'
+    migrate 0
+    migrate 0 --cutover
+    alike 'TABLE room ORDER BY id' "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint
+        WHERE connamespace = 'public'::regnamespace ORDER BY 1"
 }
 
 # The states of foreign keys' triggers, OWNED BY and the collations of domains are compared too.
@@ -314,7 +326,7 @@ for part in "${parts[@]}"; do
         through=$meridian_server/renamed
     fi
     sql "$source_server" -c "CREATE DATABASE $part OWNER shop $locale"
-    sql "$meridian_server/postgres" -c "CREATE DATABASE ${through##*/}"
+    sql "$meridian_server/postgres" -c "CREATE DATABASE ${through##*/} meridian.postgres_version = 18"
     "part_$part"
     echo "ok: $part, in $((SECONDS - began)) s"
 done

@@ -45,9 +45,10 @@ const MAX_REMOVALS: usize = 2_000;
 /// From 1970, where timestamps begin.
 const MICROS_UNTIL_2000: i128 = 946_684_800_000_000;
 /// SQL's own roles.
-const PREDEFINED: [&str; 8] = [
+const PREDEFINED: [&str; 9] = [
     "pg_checkpoint",
     "pg_database_owner",
+    "pg_maintain",
     "pg_monitor",
     "pg_read_all_data",
     "pg_read_all_settings",

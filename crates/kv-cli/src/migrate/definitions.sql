@@ -17,7 +17,9 @@ WITH schemas AS (
         AND c.oid NOT IN (SELECT objid FROM derived)
 ), columns AS (
     SELECT format('column %I of %s', attname, r.name) AS title, relowner, attrelid, attnum, attname,
-        atttypid, atttypmod, attcollation, attnotnull, attidentity, attgenerated, attacl
+        atttypid, atttypmod, attcollation, attidentity, attgenerated, attacl,
+        attnotnull AND (attrelid, attnum) NOT IN (
+            SELECT conrelid, conkey[1] FROM pg_constraint WHERE contype = 'n' AND NOT convalidated) AS attnotnull
     FROM relations r JOIN pg_attribute ON attrelid = r.oid
     WHERE attnum > 0 AND NOT attisdropped AND relkind <> 'S'
 ), routines AS (
@@ -102,7 +104,7 @@ WHERE indisvalid AND indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE
 UNION ALL
 SELECT format('constraint %I of %s', conname, coalesce(r.name, t.name)), pg_get_constraintdef(c.oid)
 FROM pg_constraint c LEFT JOIN relations r ON r.oid = conrelid LEFT JOIN types t ON t.oid = contypid
-WHERE contype NOT IN ('n', 't') AND coalesce(r.name, t.name) IS NOT NULL
+WHERE contype <> 't' AND NOT (contype = 'n' AND convalidated) AND coalesce(r.name, t.name) IS NOT NULL
     -- These follow from those of partitioned tables, and servers name them differently.
     AND NOT (contype = 'f' AND conparentid <> 0 OR contype = 'c' AND coninhcount > 0 AND relispartition)
 UNION ALL

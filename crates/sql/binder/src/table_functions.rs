@@ -7,7 +7,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, FunctionCall, Plan};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::from::Leaf;
 use crate::output::output_name;

@@ -2,13 +2,14 @@
 //!
 //! The lists hold the names in `pg_proc` and `pg_type` of PostgreSQL 15 with `pgcrypto`, except
 //! functions that SQL cannot call. They are consulted only after a lookup has failed, so adding a
-//! function or type does not change them.
+//! function or type does not change them. One more list has the functions of 16 to 18.
 
 use crate::types::BUILT_IN;
 
 /// Whether PostgreSQL has a function with this name. A type's name can be called as a cast.
 pub fn is_function(name: &str) -> bool {
     lists(include_str!("missing/functions.txt"), name)
+        || lists(include_str!("missing/newer_functions.txt"), name)
         || is_type(name) && BUILT_IN.iter().all(|ty| ty.name != name)
 }
 

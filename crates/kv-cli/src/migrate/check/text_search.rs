@@ -46,6 +46,10 @@ pub(super) async fn check(
         }
         let what = format!("the column {column} of {table} keeps the stems of the source");
         let advice = "unless its configuration is simple, compute it again with UPDATE after the cutover";
+        // Such a database has the stemmers of that release.
+        if example.is_none() && [source.version(), target.version()] == [18, 18] {
+            continue;
+        }
         findings.push(match &example {
             Some(example) => {
                 Finding::unsupported(format!("{what}, so searches can miss rows: {example}"), advice)

@@ -98,7 +98,7 @@ impl Binder<'_> {
         let is_merge = matches!(operation, Operation::Merge { .. });
         for (stage, command) in stages {
             check_options.extend(self.policy_checks(row, stage, command)?);
-            // MERGE has matched only visible rows, and shows those that it inserts only by RETURNING.
+            // MERGE has matched only visible rows, and only RETURNING shows those that it inserts.
             if let Some(read) = read.filter(|_| {
                 !is_merge || stage == PolicyStage::Update || *returns_rows && stage == PolicyStage::Insert
             }) {

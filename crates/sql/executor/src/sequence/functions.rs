@@ -8,6 +8,7 @@ use meridian_sql_ir::privileges::Privilege::{self, Insert, Select, Update, Usage
 use meridian_sql_ir::privileges::columns::may_on_any;
 use meridian_sql_ir::privileges::{context_may, denied};
 use meridian_sql_types::error::state;
+use meridian_sql_types::value::Record;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::position::Position;
@@ -16,6 +17,7 @@ use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
 const SEQUENCE: &[Oid] = &[Oid::REGCLASS];
+const DATA: &[(&str, Oid)] = &[("last_value", Oid::INT8), ("is_called", Oid::BOOL)];
 
 pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     WaitingFunction {
@@ -46,6 +48,12 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     WaitingFunction {
         descriptor: declare("pg_sequence_last_value", SEQUENCE, Oid::INT8),
         call: |run, env, args| Box::pin(run.last_value(args, env)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_get_sequence_data", SEQUENCE, Oid::RECORD)
+            .returning(DATA)
+            .newer(),
+        call: |run, env, args| Box::pin(run.sequence_data(args, env)),
     },
     // The columns of a sequence that is read as a table. The binder has checked SELECT.
     WaitingFunction {
@@ -140,6 +148,23 @@ impl ExecutionContext {
         let sequence = argument(args, env)?;
         require_either(sequence, Usage, Select, env)?;
         self.listed_last_value(sequence.oid, env).await
+    }
+
+    /// `pg_dump` asks this of all sequences, so one that the user may not read gives NULLs.
+    async fn sequence_data(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
+        let is_readable = |sequence: &&Sequence| {
+            may(sequence.oid, Select, env) && !env.catalog.is_of_other_session(sequence.schema, &env.context)
+        };
+        let position = match argument(args, env).ok().filter(is_readable) {
+            Some(sequence) => self.sequence_position(sequence).await?,
+            None => None,
+        };
+        let values = match position {
+            Some(at) => vec![Datum::Int8(at.value), Datum::Bool(at.is_called)],
+            None => vec![Datum::Null, Datum::Null],
+        };
+        let names = DATA.iter().map(|(name, _)| (*name).to_owned()).collect();
+        Ok(Datum::Record(Record::named(values, names)))
     }
 
     /// The last value of a sequence; NULL if there is none, or if the user may not see it.

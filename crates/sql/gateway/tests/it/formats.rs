@@ -81,6 +81,14 @@ async fn error_code(cluster: &Embedded, text: &str) -> String {
 }
 
 async fn run(cluster: &Embedded, text: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+    run_in(cluster, "meridian", text).await
+}
+
+async fn run_in(
+    cluster: &Embedded,
+    database: &str,
+    text: &str,
+) -> Result<Vec<String>, tokio_postgres::Error> {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
@@ -93,7 +101,7 @@ async fn run(cluster: &Embedded, text: &str) -> Result<Vec<String>, tokio_postgr
         shutdown.clone(),
     );
     let served = tokio::spawn(served);
-    let config = format!("host=127.0.0.1 port={port} user=me dbname=meridian");
+    let config = format!("host=127.0.0.1 port={port} user=me dbname={database}");
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
     tokio::spawn(connection);
     let messages = client.simple_query(text).await;
@@ -482,6 +490,30 @@ async fn definitions_of_version_2_keep_their_meaning() {
         write_fixture("definitions-2", &cluster, view_rows(&cluster).await).await;
     }
     check_definitions("definitions-2").await;
+}
+
+#[tokio::test]
+async fn a_database_of_version_18_keeps_its_definitions() {
+    let read = |name: &str| std::fs::read_to_string(Path::new("tests/formats").join(name)).unwrap();
+    let questions = read("version-18-queries.sql");
+    if is_to_be_written("version-18") {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        let create = "CREATE DATABASE newer TEMPLATE template0 LOCALE_PROVIDER builtin
+            BUILTIN_LOCALE 'C.UTF-8' meridian.postgres_version = 18";
+        rows(&cluster, create).await;
+        run_in(&cluster, "newer", &read("version-18.sql")).await.unwrap();
+        let answers = run_in(&cluster, "newer", &questions).await.unwrap();
+        write_fixture("version-18", &cluster, answers).await;
+    }
+    let (cluster, expected) = load("version-18").await;
+    assert_eq!(run_in(&cluster, "newer", &questions).await.unwrap(), expected);
+    for (statement, code) in [
+        ("INSERT INTO room VALUES (1, '[2025-06-01,)', 1)", "23P01"),
+        ("INSERT INTO room VALUES (2, '[2025-06-01,)', NULL)", "23502"),
+    ] {
+        let error = run_in(&cluster, "newer", statement).await.unwrap_err();
+        assert_eq!(error.code().unwrap().code(), code, "{statement}");
+    }
 }
 
 #[tokio::test]

@@ -74,5 +74,6 @@ mod two_nodes;
 mod unicode;
 mod user_types;
 mod users;
+mod versions;
 mod waits;
 mod without_locks;

@@ -18,6 +18,8 @@ use crate::embedded::{Embedded, Layout};
 
 /// The comment in a script that an ordinary user cannot run.
 const AS_SUPERUSER: &str = "# Needs a superuser.";
+/// The comment in a script that runs in a database of version 18, with results of PostgreSQL 18.
+const IN_VERSION_18: &str = "# Needs version 18.";
 /// Each range costs processor time, so the last tables of a long script share one.
 const MAX_CUT_OBJECTS: u32 = 32;
 
@@ -226,7 +228,12 @@ async fn results_are_those_of_postgresql() {
     }
     let check = async |script: &Path| {
         let cluster = cluster_for(script).await;
-        let config = cluster.config(0, "me");
+        let mut config = cluster.config(0, "me");
+        if std::fs::read_to_string(script).unwrap().contains(IN_VERSION_18) {
+            let create = "CREATE DATABASE newer meridian.postgres_version = 18";
+            Session::new(&config).await.unwrap().run(create).await.unwrap();
+            config += " dbname=newer";
+        }
         failures(script, || Session::new(&config)).await
     };
     check_all(&scripts, check).await;
@@ -235,7 +242,10 @@ async fn results_are_those_of_postgresql() {
 #[tokio::test]
 async fn results_are_the_same_for_an_ordinary_user_at_two_nodes() {
     let mut scripts = scripts();
-    scripts.retain(|script| !std::fs::read_to_string(script).unwrap().contains(AS_SUPERUSER));
+    scripts.retain(|script| {
+        let text = std::fs::read_to_string(script).unwrap();
+        !text.contains(AS_SUPERUSER) && !text.contains(IN_VERSION_18)
+    });
     let check = async |script: &Path| {
         let cluster = Embedded::with_users(&["me"]).await;
         failures(script, || TwoNodes::new(&cluster)).await

@@ -71,6 +71,12 @@ impl<'a> Options<'a> {
         let mut options = BTreeMap::new();
         for option in given {
             let name = &option.name.value;
+            if ["default", "log_verbosity", "on_error", "reject_limit"].contains(&name.as_str()) {
+                return Err(SqlError::unsupported(format!(
+                    "COPY with {}",
+                    name.to_uppercase()
+                )));
+            }
             if !OPTIONS.contains(&name.as_str()) {
                 return Err(SqlError::syntax(format!("option \"{name}\" not recognized")));
             }

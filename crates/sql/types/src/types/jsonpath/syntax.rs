@@ -422,6 +422,10 @@ impl Parser<'_> {
                         "keyvalue" => Step::KeyValue,
                         "size" => Step::Method(Method::Size),
                         "type" => Step::Method(Method::Type),
+                        name @ ("bigint" | "boolean" | "date" | "decimal" | "integer" | "number"
+                        | "string" | "time" | "time_tz" | "timestamp" | "timestamp_tz") => {
+                            return Err(SqlError::unsupported(format!("the jsonpath method .{name}()")));
+                        }
                         _ => {
                             self.at += 1;
                             return Err(self.unexpected());

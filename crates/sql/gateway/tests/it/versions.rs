@@ -1,0 +1,74 @@
+//! Databases of the versions 15 and 18 in one cluster. `queries/newer_*.slt` have their SQL.
+
+use tokio_postgres::error::SqlState;
+
+use crate::server::{Server, code, rows};
+
+const CREATE: &str = "CREATE DATABASE shop meridian.postgres_version = 18";
+
+#[tokio::test]
+async fn each_database_has_its_own_version() {
+    let server = Server::open().await;
+    let old = server.connect().await;
+    rows(&old, CREATE).await;
+    let new = server.try_connect("shop").await.unwrap();
+    // The same texts in both, because a node shares the plans of its sessions.
+    let text = "CREATE TABLE t (a int CONSTRAINT given NOT NULL);
+        SELECT current_setting('server_version_num')::int / 10000, left(version(), 13);
+        SELECT to_tsvector('english', 'added');
+        SELECT count(*) FROM pg_constraint WHERE conrelid = 't'::regclass;
+        SELECT count(*) FROM pg_proc WHERE proname = 'array_reverse'";
+    assert_eq!(rows(&old, text).await, ["15|PostgreSQL 15", "'ad':1", "0", "0"]);
+    assert_eq!(rows(&new, text).await, ["18|PostgreSQL 18", "'add':1", "1", "1"]);
+    let column = "SELECT conenforced FROM pg_constraint WHERE conname = 'given'";
+    assert_eq!(rows(&new, column).await, ["t"]);
+    assert_eq!(code(&old, column).await, SqlState::UNDEFINED_COLUMN);
+}
+
+#[tokio::test]
+async fn the_version_is_fixed_at_the_creation() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    rows(&first, "SET meridian.default_postgres_version = 18").await;
+    rows(&first, "CREATE DATABASE shop").await;
+    for refused in [
+        "ALTER DATABASE shop SET meridian.postgres_version = 15",
+        "CREATE DATABASE other meridian.postgres_version = 17",
+    ] {
+        assert!(first.batch_execute(refused).await.is_err(), "{refused}");
+    }
+    let shop = server.try_connect("shop").await.unwrap();
+    assert_eq!(rows(&shop, "SHOW server_version_num").await, ["180000"]);
+}
+
+#[tokio::test]
+async fn an_index_that_is_built_later_has_the_stems_of_its_database() {
+    let server = Server::open().await;
+    rows(&server.connect().await, CREATE).await;
+    let shop = server.try_connect("shop").await.unwrap();
+    rows(
+        &shop,
+        "CREATE TABLE post (body text); INSERT INTO post VALUES ('added')",
+    )
+    .await;
+    rows(
+        &shop,
+        "CREATE INDEX words ON post USING gin (to_tsvector('english', body))",
+    )
+    .await;
+    let query = "SET enable_seqscan = off;
+        SELECT body FROM post WHERE to_tsvector('english', body) @@ 'add'";
+    assert_eq!(rows(&shop, query).await, ["added"]);
+    server.verify().await;
+}
+
+#[tokio::test]
+async fn routines_of_users_precede_newer_built_in_ones() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let text = "CREATE FUNCTION uuidv7() RETURNS text RETURN 'own';
+        CREATE FUNCTION array_sort(int[]) RETURNS text RETURN 'own';
+        CREATE FUNCTION json_value(text, text) RETURNS text RETURN 'own';
+        SELECT uuidv7(), array_sort(ARRAY[1]), json_value('1', '$')";
+    assert_eq!(rows(&client, text).await, ["own|own|own"]);
+}

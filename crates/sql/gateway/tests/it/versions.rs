@@ -1,5 +1,9 @@
 //! Databases of the versions 15 and 18 in one cluster. `queries/newer_*.slt` have their SQL.
 
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures::SinkExt;
 use tokio_postgres::error::SqlState;
 
 use crate::server::{Server, code, rows};
@@ -71,4 +75,26 @@ async fn routines_of_users_precede_newer_built_in_ones() {
         CREATE FUNCTION json_value(text, text) RETURNS text RETURN 'own';
         SELECT uuidv7(), array_sort(ARRAY[1]), json_value('1', '$')";
     assert_eq!(rows(&client, text).await, ["own|own|own"]);
+}
+
+#[tokio::test]
+async fn copy_skips_rows_with_unreadable_values() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t (n int, s varchar(2))").await;
+    for (options, expected) in [
+        ("ON_ERROR stop", Err("22P02")),
+        ("ON_ERROR ignore, REJECT_LIMIT 1", Err("22P02")),
+        ("ON_ERROR ignore, REJECT_LIMIT 2", Ok(2)),
+    ] {
+        let statement = format!("COPY t FROM STDIN (FORMAT csv, {options})");
+        let mut sink = pin!(client.copy_in::<_, Bytes>(&statement).await.unwrap());
+        sink.send(Bytes::from_static(b"1,a\nx,b\n3,long\n4,d\n"))
+            .await
+            .unwrap();
+        let copied = sink.finish().await;
+        let copied = copied.map_err(|error| error.code().unwrap().code().to_owned());
+        assert_eq!(copied, expected.map_err(str::to_owned), "{options}");
+    }
+    assert_eq!(rows(&client, "TABLE t ORDER BY n").await, ["1|a", "4|d"]);
 }

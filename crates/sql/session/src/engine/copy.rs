@@ -6,6 +6,7 @@ mod format;
 mod input;
 mod lines;
 mod output;
+mod skipping;
 mod whole;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(super) use self::input::CopyIn;
 use self::input::CopyTable;
 use self::lines::Lines;
 pub(super) use self::output::CopyOut;
+use self::skipping::Skipping;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
 use super::frame::Frame;
@@ -367,6 +369,11 @@ impl EngineSession {
                 known: &column_names(&table),
             },
         )?;
+        // The plan checks the constraints of domains, for whole batches.
+        let is_domain = |ty: &Type| frame.env.catalog.base_type(*ty).oid != ty.oid;
+        if format.skipping.is_some() && types.iter().any(is_domain) {
+            return Err(SqlError::unsupported("ON_ERROR ignore with a column of a domain"));
+        }
         let described = CopyFormat {
             is_binary: format.kind == FormatKind::Binary,
             columns: types.len(),
@@ -567,6 +574,7 @@ impl EngineSession {
             self.lock_writes(&copy.frame).await?;
         }
         self.keep_loaded(&copy).await?;
+        copy.inform(copy.format.skipping.as_ref().and_then(Skipping::summary));
         self.apply_requested_settings()?;
         Ok(format!("COPY {}", copy.count))
     }

@@ -7,10 +7,12 @@ use meridian_sql_types::charset::Charset;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
+use super::skipping::Skipping;
+
 /// The beginning of the binary format.
 pub(super) const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
 
-const OPTIONS: [&str; 11] = [
+const OPTIONS: [&str; 14] = [
     "format",
     "freeze",
     "delimiter",
@@ -22,6 +24,9 @@ const OPTIONS: [&str; 11] = [
     "force_not_null",
     "force_null",
     "encoding",
+    "on_error",
+    "reject_limit",
+    "log_verbosity",
 ];
 
 /// The format of the data.
@@ -39,6 +44,7 @@ pub(super) struct Format {
     pub(super) force_quote: Vec<usize>,
     pub(super) force_not_null: Vec<usize>,
     pub(super) force_null: Vec<usize>,
+    pub(super) skipping: Option<Skipping>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,11 +77,8 @@ impl<'a> Options<'a> {
         let mut options = BTreeMap::new();
         for option in given {
             let name = &option.name.value;
-            if ["default", "log_verbosity", "on_error", "reject_limit"].contains(&name.as_str()) {
-                return Err(SqlError::unsupported(format!(
-                    "COPY with {}",
-                    name.to_uppercase()
-                )));
+            if name == "default" {
+                return Err(SqlError::unsupported("COPY with DEFAULT"));
             }
             if !OPTIONS.contains(&name.as_str()) {
                 return Err(SqlError::syntax(format!("option \"{name}\" not recognized")));
@@ -159,6 +162,11 @@ impl<'a> Options<'a> {
                     "COPY {shown} available only in CSV mode"
                 )));
             }
+            if to && *name == "on_error" {
+                return Err(SqlError::invalid_value(
+                    "COPY ON_ERROR cannot be used with COPY TO",
+                ));
+            }
             if is_forced && to != (*name == "force_quote") {
                 let direction = if to { "FROM" } else { "TO" };
                 return Err(SqlError::no_feature(format!(
@@ -217,6 +225,11 @@ impl Format {
             force_quote: options.positions("force_quote", columns)?,
             force_not_null: options.positions("force_not_null", columns)?,
             force_null: options.positions("force_null", columns)?,
+            skipping: Skipping::new([
+                options.text("on_error")?,
+                options.text("reject_limit")?,
+                options.text("log_verbosity")?,
+            ])?,
         };
         format.check()?;
         Ok(format)
@@ -235,6 +248,8 @@ impl Format {
             SqlError::invalid_value(format!("COPY delimiter cannot be \"{}\"", char::from(delimiter)))
         } else if self.kind == FormatKind::Binary && self.header != Header::Absent {
             SqlError::no_feature("cannot specify HEADER in BINARY mode")
+        } else if self.kind == FormatKind::Binary && self.skipping.is_some() {
+            SqlError::syntax("only ON_ERROR STOP is allowed in BINARY mode")
         } else if is_csv && delimiter == self.quote {
             SqlError::invalid_value("COPY delimiter and quote must be different")
         } else if self.null.as_bytes().contains(&delimiter) {

@@ -19,6 +19,7 @@ use super::encoding::{self, Decoder};
 use super::fields::{self, Field};
 use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
 use super::lines::{Found, Lines};
+use super::skipping::Skipping;
 use crate::engine::Frame;
 
 /// The longest row, as in PostgreSQL.
@@ -36,6 +37,13 @@ pub(super) struct CopyTable {
     pub(super) filter: Option<Expr>,
     /// Whether the transaction was replayable before COPY.
     pub(super) was_replayable: bool,
+}
+
+/// What a line of the data gives.
+enum Read {
+    Row(Row),
+    /// `ON_ERROR ignore`: the field with this position is no value of its type.
+    Skipped(usize),
 }
 
 /// COPY … FROM STDIN.
@@ -200,11 +208,28 @@ impl CopyIn {
                 if self.line == 0 {
                     self.warn(encoding::mark_warning(line));
                 }
-                self.rows.push(self.row(text, &mut fields)?);
+                match self.row(text, &mut fields)? {
+                    Read::Row(row) => self.rows.push(row),
+                    Read::Skipped(column) => self.skip(column)?,
+                }
             }
             self.line += 1;
         }
         Ok(start)
+    }
+
+    fn skip(&mut self, column: usize) -> SqlResult<()> {
+        if let (Some(skipping), Some(name)) = (&mut self.format.skipping, self.names.get(column)) {
+            let notice = skipping.skip(self.line + 1, name)?;
+            self.inform(notice);
+        }
+        Ok(())
+    }
+
+    pub(super) fn inform(&self, notice: Option<SqlError>) {
+        if let Some(notice) = notice {
+            self.frame.env.context.objects.notify(Notice::new(notice));
+        }
     }
 
     fn warn(&self, warning: Option<SqlError>) {
@@ -258,9 +283,9 @@ impl CopyIn {
     }
 
     /// `fields` is only memory to work in.
-    fn row<'l>(&self, line: &'l str, fields: &mut Vec<Field<'l>>) -> SqlResult<Row> {
+    fn row<'l>(&self, line: &'l str, fields: &mut Vec<Field<'l>>) -> SqlResult<Read> {
         if self.types.is_empty() && line.is_empty() {
-            return Ok(Row::new());
+            return Ok(Read::Row(Row::new()));
         }
         // Its fields, and the values that are made of them.
         let mut scratch = self.frame.env.context.memory.scratch();
@@ -277,14 +302,21 @@ impl CopyIn {
         };
         let mut row = self.empty_row();
         for (field, ty) in fields.drain(..).zip(&self.types) {
-            row.push(match field {
+            let value = match field {
                 None => Datum::Null,
-                Some(field) => self.frame.read_text(&field, *ty).map_err(explain)?,
-            });
+                Some(field) => match self.frame.read_text(&field, *ty) {
+                    Ok(value) => value,
+                    Err(error) if self.format.skipping.is_some() && Skipping::covers(&error) => {
+                        return Ok(Read::Skipped(row.len()));
+                    }
+                    Err(error) => return Err(explain(error)),
+                },
+            };
+            row.push(value);
         }
         match self.names.get(row.len()) {
             Some(name) => Err(explain(malformed(format!("missing data for column \"{name}\"")))),
-            None => Ok(row),
+            None => Ok(Read::Row(row)),
         }
     }
 

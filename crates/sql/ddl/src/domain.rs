@@ -208,7 +208,7 @@ impl Ddl<'_> {
             .not_null_constraint
             .as_ref()
             .map(|found| found.name.clone());
-        let is_not_null = |name: &meridian_sql_parser::ast::Ident| not_null.as_ref() == Some(&name.value);
+        let is_not_null = |name: &ast::Ident| not_null.as_ref() == Some(&name.value);
         match action {
             DomainAction::DropConstraint { name, .. } if is_not_null(name) => {
                 self.lock_own_row(oid);

@@ -27,6 +27,7 @@ impl Ddl<'_> {
             is_deferrable: false,
             is_deferred: false,
             not_valid: false,
+            not_enforced: false,
             location: ast::Location(0),
         };
         let mut table = partition.clone();

@@ -77,7 +77,7 @@ pub(crate) struct Deparser<'a> {
     policy_range: Option<usize>,
     /// The only range of the outermost query, while its columns need no qualifier.
     bare_range: Option<usize>,
-    /// Whether the whole definition is a query.
+    /// Whether the whole definition is a query, and no set operation.
     is_view: bool,
     ctes_in_scope: Vec<String>,
     /// The range of each column that was printed, in order.

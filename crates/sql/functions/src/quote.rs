@@ -10,9 +10,27 @@ use meridian_sql_types::{limits, types};
 
 pub use meridian_sql_types::keywords::quote_identifier as identifier;
 
-/// An identifier under the session's `quote_all_identifiers`.
+/// The names that PostgreSQL 18 quotes, and 15 does not. `json` is left out, because it is also the
+/// name of a type, and needs no quotes as that of a column.
+const NEWER_KEYWORDS: [&str; 12] = [
+    "json_array",
+    "json_arrayagg",
+    "json_exists",
+    "json_object",
+    "json_objectagg",
+    "json_query",
+    "json_scalar",
+    "json_serialize",
+    "json_table",
+    "json_value",
+    "merge_action",
+    "system_user",
+];
+
+/// An identifier under the session's version and `quote_all_identifiers`.
 pub fn identifier_in(name: &str, context: &Context) -> String {
-    match context.settings.is_on("quote_all_identifiers") {
+    let is_keyword = context.postgres_version.is_18() && NEWER_KEYWORDS.contains(&name);
+    match is_keyword || context.settings.is_on("quote_all_identifiers") {
         true => format!("\"{}\"", name.replace('"', "\"\"")),
         false => identifier(name),
     }

@@ -41,7 +41,7 @@ fn positional(name: String) -> Output {
 impl Deparser<'_> {
     /// The query of a view with these columns.
     pub(crate) fn view(&mut self, query: &ast::Query, names: &[String]) -> String {
-        self.is_view = true;
+        self.is_view = matches!(query.body, QueryBody::Select(_));
         let mut first = query;
         // The first operand of any set operation names the columns.
         while let QueryBody::SetOperation {

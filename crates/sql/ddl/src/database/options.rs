@@ -55,10 +55,7 @@ impl<'a> Options<'a> {
                     }
                     database.connection_limit = u32::try_from(limit).ok();
                 }
-                meridian_sql_types::version::OPTION => {
-                    return Err(SqlError::unsupported("changing the version of a database")
-                        .hint("Create another database, and copy this one with pg_dump."));
-                }
+                meridian_sql_types::version::OPTION => return Err(super::settings::version_is_fixed()),
                 "tablespace" if is_default || option.text()? == "pg_default" => {}
                 "tablespace" => {
                     return Err(SqlError::undefined_object("tablespace", option.text()?));

@@ -7,10 +7,16 @@ use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use meridian_sql_parser::ast::{self, Role, SettingChange};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::is_predefined;
-use meridian_sql_types::{SqlError, SqlResult, settings};
+use meridian_sql_types::{SqlError, SqlResult, settings, version};
 
 use crate::region::{REGION, pinned_region};
 use crate::{Ddl, setting_text, zone_of_interval};
+
+/// The refusal of both ways to write a change of a database's version.
+pub(super) fn version_is_fixed() -> SqlError {
+    SqlError::unsupported("changing the version of a database")
+        .hint("Create another database, and copy this one with pg_dump.")
+}
 
 impl Ddl<'_> {
     pub(crate) async fn alter_role(&mut self, alter: &ast::AlterRole) -> SqlResult<()> {
@@ -64,6 +70,9 @@ impl Ddl<'_> {
         let settings = &mut database.properties.settings;
         let old = settings.clone();
         self.change_settings(settings, change, |_| true)?;
+        if settings.iter().any(|(name, _)| name == version::OPTION) {
+            return Err(version_is_fixed());
+        }
         self.check_region(&old, settings)
     }
 

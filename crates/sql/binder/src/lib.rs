@@ -74,6 +74,7 @@ mod triggers;
 mod type_names;
 mod values;
 mod variables;
+mod versions;
 mod windows;
 mod with;
 mod xml;

@@ -1,5 +1,6 @@
 //! Functions in FROM.
 
+pub(crate) mod json_table;
 mod records;
 mod xml;
 
@@ -7,7 +8,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, FunctionCall, Plan};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::from::Leaf;
 use crate::output::output_name;
@@ -43,6 +44,7 @@ fn plain_call(expr: &ast::Expr) -> Option<(&str, Vec<&ast::Expr>)> {
         filter: None,
         over: None,
         sql_syntax: false,
+        json: None,
     } = &**call
     else {
         return None;
@@ -152,6 +154,16 @@ impl Binder<'_> {
     ) -> SqlResult<()> {
         if let Some(table) = XmlTable::of(function) {
             return self.add_xml_table(&table, all);
+        }
+        if let ast::ExprKind::Call(call) = &function.call.kind
+            && let (Some(ast::JsonForm::Table), Some(clauses)) = (call.json_form(), &call.json)
+        {
+            if !(function.definitions.is_empty() && outer_definitions.is_empty()) {
+                return Err(SqlError::syntax(
+                    "JSON_TABLE cannot have a column definition list",
+                ));
+            }
+            return self.json_table(call, clauses, all);
         }
         if let Some(arrays) = unnested_arrays(function) {
             for array in arrays {

@@ -25,6 +25,7 @@
 //! | [`xml`] | XML and XPath |
 //! | `vectors` | the extension `vector` |
 //! | `network` | addresses of networks |
+//! | [`newer`] | the functions that PostgreSQL 16 to 18 have added |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
 //! | `support` | support functions of aggregates |
@@ -61,6 +62,7 @@ pub mod ltree;
 mod math;
 mod money;
 mod network;
+pub mod newer;
 mod number_format;
 mod number_parse;
 mod number_pattern;

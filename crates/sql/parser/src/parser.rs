@@ -14,6 +14,7 @@ mod explicit_operators;
 mod expr;
 mod from;
 mod large_objects;
+mod json;
 mod names;
 mod objects;
 mod operators_and_casts;

@@ -115,23 +115,17 @@ impl Deparser<'_> {
                     .skip(self.level_start)
                     .any(|local| local == range)
             });
-        let is_renamed = self.name_columns(id, slots, alias_count(alias.as_ref()));
+        let has_list = self.name_columns(id, slots, alias_count(alias.as_ref()));
+        // XMLTABLE and JSON_TABLE name their columns themselves.
         let is_xml = functions.first().and_then(XmlTable::of).is_some();
+        let is_named = !has_list && (is_xml || text.starts_with("JSON_TABLE("));
         let (lateral, ordinality) = (
             when(*lateral || is_implied, "LATERAL "),
             when(*with_ordinality, " WITH ORDINALITY"),
         );
         format!(
             "{lateral}{text}{ordinality}{}{}",
-            self.alias(
-                id,
-                slots,
-                if is_xml {
-                    is_renamed
-                } else {
-                    definitions.is_empty()
-                }
-            ),
+            self.alias(id, slots, definitions.is_empty() && !is_named),
             self.column_definitions("", definitions)
         )
     }

@@ -1,5 +1,7 @@
 //! The options of CREATE DATABASE and ALTER DATABASE.
 
+mod versions;
+
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::catalog::Database;
@@ -54,6 +56,7 @@ impl<'a> Options<'a> {
                     }
                     database.connection_limit = u32::try_from(limit).ok();
                 }
+                meridian_sql_types::version::OPTION => return Err(super::settings::version_is_fixed()),
                 "tablespace" if is_default || option.text()? == "pg_default" => {}
                 "tablespace" => {
                     return Err(SqlError::undefined_object("tablespace", option.text()?));
@@ -144,7 +147,7 @@ pub fn new_database(
     let mut database = Database::new(&name.value, &owner);
     let is_given = |name: &str| options.0.get(name).is_some_and(|option| option.value.is_some());
     let (has_encoding, has_provider) = (is_given("encoding"), is_given("locale_provider"));
-    database.properties = options.take_locale()?;
+    database.properties = options.take_properties(context)?;
     if let Some(encoding) = options.take("encoding") {
         let number = encoding
             .parse()

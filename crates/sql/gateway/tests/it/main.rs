@@ -78,5 +78,6 @@ mod unicode;
 mod user_types;
 mod users;
 mod vectors;
+mod versions;
 mod waits;
 mod without_locks;

@@ -298,6 +298,8 @@ pub struct Call {
     /// Each column of XMLTABLE has a definition, and three arguments: `'FOR ORDINALITY'`,
     /// `'NOT NULL'` or `''`, its path, and its default.
     pub sql_syntax: bool,
+    /// The clauses of SQL/JSON, if it has any.
+    pub json: Option<Box<super::JsonClauses>>,
 }
 
 impl Call {

@@ -57,7 +57,9 @@ class Call:
         for sql, (expected, found) in zip(
             statements, both(servers, [query(sql) for sql in statements]), strict=True
         ):
-            if outcome(expected) != outcome(found):
+            # PostgreSQL has no SQLSTATE of their own for some faults of arguments.
+            is_any_error = expected.sqlstate == "XX000" and found.sqlstate not in ("", "42883")
+            if outcome(expected) != outcome(found) and not is_any_error:
                 return f"{sql}: {found} {types(found)} instead of {expected} {types(expected)}"
         return None
 

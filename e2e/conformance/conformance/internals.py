@@ -21,8 +21,9 @@ FUNCTIONS = _any_of(
     r"(brin_|gin_clean|currtid|pg_stat_get_|pg_stat_reset_|pg_stat_have|mxid_|pg_get_multixact).*",
     # Only initdb, pg_upgrade and the server itself call these.
     r"(binary_upgrade_|pg_nextoid|pg_stop_making|pg_import_system|RI_FKey_|\w+_validator).*",
-    r"(unique_key_recheck|amvalidate|pg_isolation_test|gbtreekey|ghstore_|gtrgm_|gtsvector).*",
-    r"(ltree_gist_).*",
+    r"(unique_key_recheck|amvalidate|pg_isolation_test|shell_(in|out)).*",
+    # They read and write the keys of GiST's pages.
+    r"(gbtreekey|ghstore_|gtrgm_|gtsvector|ltree_gist_).*",
 )
 
 # The keys of GiST's pages, and the types of the functions above.
@@ -56,8 +57,10 @@ VALUES = _any_of(
     r"pg_am\.amhandler|pg_range\.rngcanonical|pg_ts_(parser\.prs|template\.tmpl)(?!name).*",
 )
 
-# Rows whose key matches anywhere: TOAST tables.
-KEYS = _any_of(r"\bpg_toast")
+# Rows whose key matches anywhere: TOAST tables, and the schemas of other sessions.
+KEYS = _any_of(r"\bpg_toast", r"\bpg_temp_")
 
 # The categories of the settings that matter to clients. The others tune or log a server.
 CLIENT_SETTINGS = _any_of(r"Client Connection Defaults / (Statement|Locale)", r"Preset", r"Version")
+# Among those, the ones that describe files and shared memory.
+SETTINGS = _any_of(r"data_checksums|segment_size|shared_memory_\w+|wal_\w+")

@@ -78,6 +78,6 @@ class Names:
         if found := re.fullmatch(r"\d+_(\d+)(_\d+)?_not_null", value):
             owner = "pg_class" if self.exists("pg_class", found[1]) else "pg_type"
             return f"{self.of(owner, found[1])}{found[2] or ''}_not_null"
-        if value.startswith("RI_ConstraintTrigger_"):
+        if re.fullmatch(r"\w+_ConstraintTrigger_\w+", value):
             return f"{value.rstrip('0123456789')}{row.get('tgtype')}"
         return value

@@ -21,6 +21,7 @@ SAMPLES: dict[str, list[str]] = {
     "numeric": FRACTIONS,
     "money": FRACTIONS,
     "text": TEXTS,
+    "cstring": ["1", "(1,2)", "2024-02-29", "{}"],
     "varchar": TEXTS,
     "name": TEXTS,
     "bpchar": ["ab  ", "", "ab", "L"],

@@ -63,7 +63,7 @@ def described(*statements: str) -> list[Step]:
 
 
 def opening(version: int = VERSION_3, **parameters: str) -> list[Step]:
-    """PostgreSQL would report the time zone and the encoding of its machine."""
+    """Names a time zone, because PostgreSQL would report that of its machine."""
     return [startup(version, **({"TimeZone": "UTC"} | parameters)), READY]
 
 
@@ -100,7 +100,6 @@ OPENINGS: dict[str, list[Step]] = {
     "startup/protocol-option": opening(VERSION_3, **{"_pq_.nothing": "1"}),
     "startup/newer-major-version": opening(4 << 16),
     "startup/ssl-refused": [message("", int4(80877103)), Await(None), *opening()],
-    "startup/gss-refused": [message("", int4(80877104)), Await(None), *opening()],
     "startup/cancel-of-nobody": [message("", int4(80877102) + bytes(8))],
 }
 

@@ -8,14 +8,17 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from . import internals
-from .calls import Call, binary_difference, literals, type_name
+from .calls import Call, binary_difference, type_name
 from .gaps import Gap
+from .samples import SAMPLES
 from .wire import Servers, Session
 
 # The schema of the library's own objects, which `catalogs` compares.
 NOT_OURS = "<> 'lib'::regnamespace"
 # Stable functions whose result depends on the session, the time or the OIDs of the server.
 UNREPEATABLE = re.compile(r"pg_.*|txid_.*|has_.*|.*_to_xml.*|to_reg.*|reg.*|.*_description|age")
+# Their results contain the OIDs of roles or types.
+WITH_OIDS = {"aclexplode", "record_send"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +44,9 @@ def _function_call(name: str, types: Sequence[str], kind: str, is_variadic: bool
     if kind == "hypothetical":
         return f'SELECT "{name}"({{0}}) WITHIN GROUP (ORDER BY {{0}})'
     call = f'"{name}"({", ".join(places) or ("*" if kind == "a" else "")})'
+    if name.endswith("cmp"):
+        # Only the sign means something, and the rest depends on the C library.
+        return f"SELECT sign({call})"
     if kind == "f":
         return f"SELECT {call} LIMIT 20"
     return f"SELECT {call}{' OVER ()' * (kind == 'w')} FROM generate_series(1, 3)"
@@ -77,13 +83,14 @@ def functions(session: Session) -> dict[str, Entry]:
         properties = {
             "result": f"{kind} {'setof ' * (is_set == 't')}{result}",
             "volatility": volatility,
-            "strictness": strict,
+            "strictness": strict if types else "",
             "defaults": f"{defaults} {names.get(variadic, '')}",
         }
         kind = {"o": "ordered", "h": "hypothetical"}.get(order, kind)
         is_repeatable = volatility == "i" or (
             volatility == "s" and bool(types) and not UNREPEATABLE.fullmatch(name)
         )
+        is_repeatable = is_repeatable and name not in WITH_OIDS
         form = _function_call(name, types, kind, variadic != "0")
         found[signature] = Entry(properties, _call(types, form, is_repeatable, False))
     return found
@@ -98,7 +105,9 @@ def operators(session: Session) -> dict[str, Entry]:
         types = [names.get(oid, oid) for oid in (left, right) if oid != "0"]
         form = f"SELECT {'({}) ' * (len(types) - 1)}{symbol} ({{}})"
         signature = f"{symbol}({','.join(types)})"
-        found[signature] = Entry({"result": names[result]}, _call(types, form, True, True))
+        found[signature] = Entry(
+            {"result": names.get(result, result)}, _call(types, form, True, True)
+        )
     return found
 
 
@@ -148,7 +157,7 @@ def _compare(
             yield Gap(f"{what}: other values", subject, difference)
         elif (
             what == "type"
-            and literals(subject, with_extremes=False)
+            and subject in SAMPLES
             and (difference := binary_difference(servers, subject))
         ):
             yield Gap("type: other binary form", subject, difference)
@@ -156,7 +165,7 @@ def _compare(
 
 def _settings(servers: Servers) -> Iterator[Gap]:
     for name, category in servers.postgres.rows("SELECT name, category FROM pg_settings"):
-        if internals.CLIENT_SETTINGS.match(category):
+        if internals.CLIENT_SETTINGS.match(category) and not internals.SETTINGS.fullmatch(name):
             answer = servers.meridian.run(f"SHOW {name}")
             if answer.sqlstate:
                 yield Gap("setting: missing", name, str(answer))

@@ -14,7 +14,7 @@ use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_parser::ast::{self, ExprKind, Location, QualifiedName};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{SqlError, SqlResult, Type};
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use crate::collation::{RECORDS, with_sort_key, without_sort_key};
 use crate::{Binder, Clause};
@@ -337,6 +337,12 @@ impl Binder<'_> {
         } = call;
         if COMPARE_ELEMENTS.contains(&function.name) {
             args.iter().try_for_each(|arg| self.refuse_shapes(arg.ty.oid))?;
+        }
+        // The input function of a type is its cast from text.
+        if function.args == [Oid::CSTRING]
+            && let Some(text) = args.pop()
+        {
+            return self.coerce(Expr::cast(text, Oid::TEXT, true), ty, CastContext::Explicit);
         }
         // As an operator, it follows collations and can use indexes.
         if let Some(symbol) = self.builtins.functions.symbol_of(function)

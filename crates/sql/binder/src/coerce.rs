@@ -284,6 +284,15 @@ impl Binder<'_> {
         }
     }
 
+    /// The same for a result, in whose binary format a client gets the OIDs.
+    pub fn sent(&mut self, expr: Expr) -> SqlResult<Expr> {
+        let ty = expr.ty;
+        match names_objects(ty.oid) {
+            true => self.internal_call("reg_send", vec![expr, oid_constant(ty.oid)], ty),
+            false => self.shown(expr),
+        }
+    }
+
     /// The argument of a function that uses its text form and cannot read the catalog.
     pub(crate) fn printable(&self, expr: Expr) -> SqlResult<Expr> {
         let fields = self.properties(&expr).fields.filter(|_| !self.is_lenient());

@@ -309,7 +309,7 @@ impl Binder<'_> {
             false => ("=", "an equality operator"),
         };
         let ty = self.element_of(ty).unwrap_or(ty);
-        // The catalog compares access control lists, whose items have no operators of their own.
+        // The catalog compares access control lists, whose items have no order.
         let has_operator = || !ty.is_geometric() && self.find_operator(symbol, &[ty; 2]).is_ok();
         if self.is_lenient() || ty == Oid::ACLITEM || has_operator() {
             return Ok(());

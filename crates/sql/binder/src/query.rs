@@ -79,11 +79,11 @@ impl Binder<'_> {
         }
     }
 
-    /// Replaces the values that clients see as names, such as those of `regclass`, by their text.
+    /// Gives names to the values that clients see as names, such as those of `regclass`.
     pub fn shown_query(&mut self, mut query: Query) -> SqlResult<Query> {
         let mut names = Vec::new();
         for column in &mut query.columns {
-            let mut shown = self.shown(value_of(column))?;
+            let mut shown = self.sent(value_of(column))?;
             if let Some(declared) = column.domain.filter(|ty| self.is_sent_as_declared(*ty)) {
                 shown = crate::composites::with_declared_type(shown, declared);
             }

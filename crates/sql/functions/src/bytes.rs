@@ -22,7 +22,7 @@ fn hex(bytes: &[u8]) -> String {
 const LINE: usize = 76;
 
 /// Base64 in lines.
-fn to_base64(bytes: &[u8]) -> String {
+pub(crate) fn to_base64(bytes: &[u8]) -> String {
     let mut result = String::with_capacity(bytes.len() / 2 * 3 + 4);
     for line in bytes.chunks(LINE / 4 * 3) {
         tick(LINE);
@@ -65,7 +65,7 @@ fn encode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// Reads base64 with spaces and line ends anywhere. Groups may follow one with padding; as in
 /// PostgreSQL they have as many bytes as that one.
-fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
+pub(crate) fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
     let mut bytes = Vec::with_capacity(value.len() / 4 * 3);
     let (mut group, mut count, mut length) = (0_u32, 0, 3);
     for character in value.chars().paced() {

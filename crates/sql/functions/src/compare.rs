@@ -77,11 +77,12 @@ macro_rules! comparisons {
     };
 }
 
-/// The comparisons of xid, which has no order, and of hstore, which has other symbols for it.
+/// The comparisons of xid and aclitem, which have no order, and of hstore, which has other symbols for it.
 pub const UNORDERED: &[Operator] = &[
     comparisons!("=", XID, order, is_eq),
     comparisons!("<>", XID, order, is_ne),
     comparisons!("=", HSTORE, order, is_eq),
+    comparisons!("=", ACLITEM, order, is_eq),
     comparisons!("<>", HSTORE, order, is_ne),
     comparisons!("#<#", HSTORE, hstore_order, is_lt),
     comparisons!("#<=#", HSTORE, hstore_order, is_le),

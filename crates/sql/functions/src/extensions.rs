@@ -144,6 +144,8 @@ pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
             },
             true,
         ))
+    } else if has(crate::encryption::FUNCTIONS) {
+        Some(("pgcrypto", false))
     } else if matches!(
         name.strip_prefix("pg_stat_statements"),
         Some("" | "_info" | "_reset")

@@ -4,8 +4,10 @@
 //! of PostgreSQL on a little-endian machine.
 
 mod partitions;
+mod types;
 
 pub use self::partitions::partition_hash;
+pub(crate) use self::types::FUNCTIONS as OF_TYPES;
 use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, Oid};
 

@@ -16,7 +16,7 @@
 //! | `bytes`, `hashes` | bytes, their encodings and digests; hash values of texts |
 //! | `arrays`, `array_search`, `array_assign` | arrays |
 //! | `ids` | UUIDs |
-//! | `extensions` | functions of `uuid-ossp` and `pgcrypto` |
+//! | `extensions`, `encryption` | functions of `uuid-ossp` and `pgcrypto` |
 //! | [`text_search`], `trigrams`, `unaccent` | full-text search; `pg_trgm` and `unaccent` |
 //! | [`index_terms`] | what inverted indexes store for them |
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
@@ -44,6 +44,7 @@ mod collect;
 mod compare;
 mod degrees;
 mod distances;
+mod encryption;
 mod exact_sum;
 pub mod extensions;
 pub mod geometry;
@@ -332,6 +333,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         trigrams::FUNCTIONS,
         unaccent::FUNCTIONS,
         hashes::FUNCTIONS,
+        hashes::OF_TYPES,
         degrees::FUNCTIONS,
         number_format::FUNCTIONS,
         number_parse::FUNCTIONS,
@@ -340,6 +342,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         unicode::FUNCTIONS,
         ids::FUNCTIONS,
         extensions::FUNCTIONS,
+        encryption::FUNCTIONS,
         network::FUNCTIONS,
         money::FUNCTIONS,
         support::FUNCTIONS,

@@ -64,6 +64,18 @@ pub(super) const ORDERS: &[Function] = orders! {
     INET "network_cmp" "network_",
     PG_LSN "pg_lsn_cmp" "pg_lsn_",
     UUID "uuid_cmp",
+    BIT "bitcmp",
+    VARBIT "varbitcmp",
+    CHAR "btcharcmp",
+    NAME "btnamecmp",
+    BYTEA "byteacmp",
+    JSONB "jsonb_cmp",
+    MACADDR "macaddr_cmp",
+    TSQUERY "tsquery_cmp",
+    TSVECTOR "tsvector_cmp",
+    ANYENUM "enum_cmp" "enum_",
+    ANYRANGE "range_cmp",
+    ANYMULTIRANGE "multirange_cmp",
     ANYARRAY "btarraycmp",
 };
 

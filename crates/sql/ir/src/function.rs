@@ -1,6 +1,7 @@
 //! The one description of everything that can be called: functions, operators and aggregates.
 
 mod operator_functions;
+mod other_names;
 mod registry;
 mod window;
 

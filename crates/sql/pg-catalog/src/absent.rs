@@ -62,7 +62,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_prepared_xacts = 12090;
         empty;
-        transaction: text, gid: text, prepared: timestamptz, owner: name, database: name,
+        transaction: xid, gid: text, prepared: timestamptz, owner: name, database: name,
     },
     relation! {
         PG_CATALOG.pg_rules = 12023;

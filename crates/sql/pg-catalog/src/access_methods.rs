@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{PG_CATALOG, operator_classes};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
 use meridian_sql_ir::system::Relation;
-use meridian_sql_types::Oid;
+use meridian_sql_types::{Datum, Oid};
 
+use crate::arguments::{oid_at, text_at};
 use crate::builtins;
 use crate::declare::{NO_OID, relation};
+use crate::members::PG_OPCLASS;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -28,7 +31,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid = class.oid,
         opcmethod: oid = method_oid(class.method),
         opcname: name = class.name,
-        opcnamespace: oid = PG_CATALOG,
+        opcnamespace: oid = class.home(&env.catalog).map(|(schema, _)| schema),
         opcowner: oid = BOOTSTRAP,
         opcfamily: oid = class.family,
         opcintype: oid = class.input,
@@ -41,7 +44,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid = class.family,
         opfmethod: oid = method_oid(class.method),
         opfname: name = family_name(class),
-        opfnamespace: oid = PG_CATALOG,
+        opfnamespace: oid = class.home(&env.catalog).map(|(schema, _)| schema),
         opfowner: oid = BOOTSTRAP,
     },
     relation! {
@@ -58,6 +61,67 @@ pub(super) static RELATIONS: &[Relation] = &[
         amopsortfamily: oid = NO_OID,
     },
 ];
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog(
+        "pg_indexam_has_property",
+        &[Oid::OID, Oid::TEXT],
+        Oid::BOOL,
+        |_, args| {
+            let method = METHODS.iter().find(|(oid, _)| *oid == oid_at(args, 0));
+            Ok(has_property(
+                OF_METHODS,
+                method.map(|(_, name)| *name),
+                text_at(args, 1),
+            ))
+        },
+    ),
+    Descriptor::catalog(
+        "pg_index_has_property",
+        &[Oid::REGCLASS, Oid::TEXT],
+        Oid::BOOL,
+        |env, args| {
+            let method = env
+                .catalog
+                .index(oid_at(args, 0))
+                .map(|(_, index)| index.method());
+            Ok(has_property(OF_INDEXES, method, text_at(args, 1)))
+        },
+    ),
+];
+
+/// Properties, and the methods that have them. Tools choose by them which clauses to show.
+type Properties = &'static [(&'static str, &'static [&'static str])];
+
+const OF_METHODS: Properties = &[
+    ("can_order", &["btree"]),
+    ("can_unique", &["btree"]),
+    ("can_multi_col", &["btree", "gist", "gin", "brin"]),
+    ("can_exclude", &["btree", "hash", "gist", "spgist"]),
+    ("can_include", &["btree", "gist", "spgist"]),
+];
+const OF_INDEXES: Properties = &[
+    ("clusterable", &["btree", "gist"]),
+    ("index_scan", &["btree", "hash", "gist", "spgist"]),
+    ("bitmap_scan", &["btree", "hash", "gist", "spgist", "gin", "brin"]),
+    ("backward_scan", &["btree", "hash"]),
+];
+
+/// NULL for an unknown method or property.
+fn has_property(all: Properties, method: Option<&str>, property: &str) -> Datum {
+    let found = all.iter().find(|(name, _)| name.eq_ignore_ascii_case(property));
+    found.zip(method).map_or(Datum::Null, |((_, methods), method)| {
+        Datum::Bool(methods.contains(&method))
+    })
+}
+
+/// The schema, the name and the method of a row of `pg_opclass` or `pg_opfamily`.
+pub(super) fn find(env: &Env, catalog: Oid, oid: Oid) -> Option<(Oid, &'static str, &'static str)> {
+    let is_class = catalog == PG_OPCLASS;
+    let class = installed(env).find(|class| oid == if is_class { class.oid } else { class.family })?;
+    let name = if is_class { class.name } else { family_name(class) };
+    Some((class.home(&env.catalog)?.0, name, class.method))
+}
 
 pub(super) const HEAP: Oid = Oid(2);
 const METHODS: [(Oid, &str); 6] = [

@@ -10,6 +10,7 @@ use meridian_sql_ir::privileges::inquiry::unrecognized;
 use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
 use meridian_sql_ir::privileges::{Acl, Class, Granted, PUBLIC, Privilege, Protected};
 use meridian_sql_ir::system::Relation;
+use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::{is_true_at, oid_at, rows_of, text_at};
@@ -37,6 +38,12 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Oid::ACLITEM,
         make_item,
     ),
+    Descriptor {
+        is_operator: true,
+        ..Descriptor::pure("@>", &[Oid(1034), Oid::ACLITEM], Oid::BOOL, |_, args| {
+            Ok(Datum::Bool(contains(args)))
+        })
+    },
     Descriptor::catalog_set(
         "aclexplode",
         &[Oid(1034)],
@@ -159,6 +166,23 @@ fn make_item(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         entry.grantable = privileges;
     }
     Ok(Datum::text(entry.to_string()))
+}
+
+/// Whether a list gives the grantee of an item all of its privileges, from the same grantor.
+fn contains(args: &[Datum]) -> bool {
+    let ([Datum::Array(list), _], Some(wanted)) = (args, Granted::parse(text_at(args, 1))) else {
+        return false;
+    };
+    let mut entries = list
+        .values
+        .iter()
+        .paced()
+        .filter_map(|item| Granted::parse(item.as_text()?));
+    entries.any(|entry| {
+        (&entry.to, &entry.by) == (&wanted.to, &wanted.by)
+            && wanted.privileges.without(entry.privileges).is_empty()
+            && wanted.grantable.without(entry.grantable).is_empty()
+    })
 }
 
 fn explode(env: &Env, args: &[Datum]) -> SqlResult<Rows> {

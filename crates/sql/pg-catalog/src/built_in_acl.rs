@@ -49,9 +49,12 @@ fn require_execute(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 /// The built-in function with this OID.
 pub(super) fn function(oid: Oid) -> Option<BuiltIn<'static>> {
     let registry = &builtins().functions;
-    let found = registry
-        .get(FunctionId(oid.0))
-        .or_else(|| procedures::all().find(|found| found.id.0 == oid.0));
+    let found = registry.get(FunctionId(oid.0)).or_else(|| {
+        procedures::members()
+            .iter()
+            .map(|it| it.function)
+            .find(|found| found.id.0 == oid.0)
+    });
     found.map(|found| BuiltIn::function(registry, found))
 }
 
@@ -109,7 +112,8 @@ fn initial_lists(env: &Env) -> Vec<(Oid, Oid, Vec<String>)> {
     if env.catalog.built_in_grants().is_none() {
         return all;
     }
-    let functions = procedures::all().map(|found| (PG_PROC, Oid(found.id.0), BuiltIn::Function(found)));
+    let functions = procedures::built_in(env)
+        .filter_map(|found| Some((PG_PROC, found.oid, BuiltIn::Function(found.built_in?))));
     let relations = builtins()
         .relations()
         .map(|found| (PG_CLASS, Oid(found.oid), BuiltIn::Relation(found)));

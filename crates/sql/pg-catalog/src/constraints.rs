@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{
     Action, Catalog, Check, DomainCheck, ForeignKey, Index, Object, PG_CATALOG, Table, UserType,
 };
@@ -11,7 +12,7 @@ use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::arguments::{is_true_at, oid_at, text_or_null};
-use crate::declare::{NO_OID, NULL, relation};
+use crate::declare::{NO_OID, relation};
 use crate::dependencies::{Target, inherited_from};
 use crate::domains::{node_tree, shown_check};
 use crate::keys;
@@ -48,9 +49,9 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     connoinherit: bool = constraint.is_no_inherit(env),
     conkey: int2_array = non_empty(constraint.columns(env)),
     confkey: int2_array = constraint.foreign_key().map(|key| key.to_columns.clone()),
-    conpfeqop: oid_array = NULL,
-    conppeqop: oid_array = NULL,
-    conffeqop: oid_array = NULL,
+    conpfeqop: oid_array = constraint.equalities(env, |referenced, own| [referenced, own]),
+    conppeqop: oid_array = constraint.equalities(env, |referenced, _| [referenced; 2]),
+    conffeqop: oid_array = constraint.equalities(env, |_, own| [own; 2]),
     confdelsetcols: int2_array =
         constraint.foreign_key().and_then(|key| non_empty(key.on_delete_columns.clone())),
     conexclop: oid_array = constraint.operators(env),
@@ -161,6 +162,25 @@ impl<'a> Constraint<'a> {
             Source::ForeignKey(_) if self.table.is_partitioned() => false,
             Source::Key { .. } | Source::ForeignKey(_) | Source::Trigger => self.parent(env).is_none(),
         }
+    }
+
+    /// For each column of a foreign key, the operator `=`. `operands` chooses its operands from the
+    /// types of the referenced column and of this one.
+    fn equalities(&self, env: &Env, operands: fn(Oid, Oid) -> [Oid; 2]) -> Option<Vec<Oid>> {
+        let key = self.foreign_key()?;
+        let compared = |table: &Table, id: u32| {
+            Some(OperatorClass::default_for(&env.catalog, "btree", table.column(id)?.ty.oid)?.input)
+        };
+        let equality = |(own, referenced): (&u32, &u32)| {
+            let (referenced, own) = (
+                compared(env.catalog.table(key.to)?, *referenced)?,
+                compared(self.table, *own)?,
+            );
+            // Without an operator for both types, the value is converted to the referenced one.
+            let own = super::operators::exact("=", &[referenced, own]).map_or(referenced, |_| own);
+            super::operators::exact("=", &operands(referenced, own))
+        };
+        key.columns.iter().zip(&key.to_columns).map(equality).collect()
     }
 
     /// The operators of an exclusion constraint.

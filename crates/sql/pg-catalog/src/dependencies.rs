@@ -17,7 +17,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 pub use self::graph::{Graph, may_name_type};
 pub use self::partitions::inherited_from;
 pub use self::target::Target;
-pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
+pub(super) use self::target::{PG_CLASS, constraint_name, part_oid, part_owners};
 use crate::arguments::{int_at, oid_at, text_or_null};
 use crate::declare::relation;
 use crate::keys;
@@ -90,6 +90,7 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
                 .filter_map(|object| of_row_type(object)),
         )
         .chain(extension_types(env))
+        .chain(super::members::dependencies(&env.catalog, scope))
         .chain(super::publications::dependencies(&env.catalog))
         .chain(super::text_search::members_of_unaccent(env))
 }
@@ -128,6 +129,21 @@ fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         Some("pg_type") => named("type", Oid::REGTYPE),
         Some("pg_proc") => named("function", Oid::REGPROCEDURE),
         Some("pg_operator") => named("operator", Oid::REGOPERATOR),
+        Some(catalog @ ("pg_opclass" | "pg_opfamily")) => {
+            let kind = if catalog == "pg_opclass" {
+                "class"
+            } else {
+                "family"
+            };
+            let found = super::access_methods::find(env, oid_at(args, 0), oid_at(args, 1));
+            found.map(|(schema, name, method)| {
+                let name = match super::procedures::is_searched(env, schema) {
+                    true => name.to_owned(),
+                    false => super::names::qualified(env, schema, name),
+                };
+                format!("operator {kind} {name} for access method {method}")
+            })
+        }
         Some("pg_authid") => named("role", Oid::REGROLE),
         _ => int_at(args, 2)
             .and_then(|id| Target::at(&env.catalog, (oid_at(args, 0), oid_at(args, 1), id)))
@@ -145,7 +161,7 @@ pub fn needed_objects(env: &Env, object: &Object) -> Vec<Oid> {
 }
 
 /// The dependencies of an object and its parts.
-fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
+pub(super) fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
     let mut found = Collector {
         env,
         object,

@@ -4,7 +4,7 @@ use meridian_sql_functions::Rows;
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::keywords;
 use meridian_sql_types::types::datetime::zone;
@@ -86,6 +86,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     // The default tablespace has no location of its own.
     Descriptor::catalog("pg_tablespace_location", &[Oid::OID], Oid::TEXT, |_, _| {
         Ok(Datum::text(""))
+    }),
+    Descriptor::catalog_set("pg_timezone_names", &[], RELATIONS[0].columns, |env, _| {
+        (RELATIONS[0].rows)(env, &Scope::ALL).map(rows_of)
     }),
     Descriptor::catalog_set(
         "pg_get_keywords",

@@ -1,6 +1,6 @@
 //! The text forms of `regclass`, `regtype` and the other object identifier types.
 
-use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
@@ -14,6 +14,7 @@ use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::{oid_at, text_at};
+use crate::members::Member;
 use crate::names::quoted;
 use crate::{names, routines, search_path};
 
@@ -25,6 +26,14 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     .internal(),
     Descriptor::catalog("reg_out", &[Oid::ANY, Oid::OID], Oid::TEXT, |env, args| {
         Ok(write(env, args.first().unwrap_or(&Datum::Null), oid_at(args, 1)))
+    })
+    .internal(),
+    Descriptor::catalog("reg_send", &[Oid::ANY, Oid::OID], Oid::ANY, |env, args| {
+        Ok(both_forms(
+            env,
+            args.first().unwrap_or(&Datum::Null),
+            oid_at(args, 1),
+        ))
     })
     .internal(),
     finder::<{ Oid::REGCLASS.0 }>("to_regclass"),
@@ -116,14 +125,20 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
     }
 }
 
-/// The OIDs, names and argument types of what a value of this type can name.
-fn callables(ty: Oid) -> Box<dyn Iterator<Item = (Oid, &'static str, &'static [Oid])>> {
+/// The built-in objects that a value of this type can name.
+fn callables(ty: Oid) -> std::slice::Iter<'static, Member> {
     match ty {
-        Oid::REGOPER | Oid::REGOPERATOR => {
-            Box::new(super::operators::all().map(|found| (Oid(found.id.0), found.name, found.args)))
-        }
-        _ => Box::new(super::procedures::all().map(|found| (Oid(found.id.0), found.name, found.args))),
+        Oid::REGOPER | Oid::REGOPERATOR => super::operators::members().iter(),
+        _ => super::procedures::members().iter(),
     }
+}
+
+/// Whether one of these schemas has a built-in function or operator.
+fn is_found(member: &Member, catalog: &Catalog, schemas: &[Oid]) -> bool {
+    member.is_always_there && schemas.contains(&PG_CATALOG)
+        || member
+            .schema(catalog)
+            .is_some_and(|schema| schemas.contains(&schema))
 }
 
 fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
@@ -132,17 +147,15 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
         _ => signature(lookup, text, ty).map(|(name, types)| (name, Some(types)))?,
     };
     let name = names::parse(name)?;
-    let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
+    let schemas = names::schemas(lookup, &name)?;
     let is_wanted = |args: &[Oid]| wanted.as_ref().is_none_or(|wanted| wanted == args);
-    let built_in =
-        callables(ty).filter(|(_, known, args)| is_searched && *known == name.name && is_wanted(args));
+    let built_in = callables(ty).filter(|it| {
+        it.function.name == name.name && is_wanted(it.function.args) && is_found(it, lookup.catalog, &schemas)
+    });
     let mut routines = match ty {
         Oid::REGPROC | Oid::REGPROCEDURE => names::binder(lookup).visible_routines(&name)?,
         _ => {
-            let (schemas, all) = (
-                names::schemas(lookup, &name)?,
-                lookup.catalog.operators_named(&name.name),
-            );
+            let all = lookup.catalog.operators_named(&name.name);
             all.filter(|found| schemas.contains(&found.schema))
                 .cloned()
                 .collect()
@@ -150,7 +163,7 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
     };
     routines.retain(|found| is_wanted(&found.input_types()));
     let mut found = built_in
-        .map(|(oid, ..)| oid)
+        .map(|member| Oid(member.function.id.0))
         .chain(routines.iter().map(|found| found.oid));
     let kind = if matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) {
         "operator"
@@ -196,6 +209,19 @@ fn signature<'a>(lookup: &Lookup<'_>, text: &'a str, ty: Oid) -> SqlResult<(&'a 
             .map(|name| resolve(lookup, name, Oid::REGTYPE))
             .collect::<SqlResult<_>>()?,
     ))
+}
+
+/// Pairs each OID with its name, because a plan does not know in which format a client wants it.
+fn both_forms(env: &Env, value: &Datum, ty: Oid) -> Datum {
+    match value {
+        Datum::Array(all) => {
+            let element = ty.element().unwrap_or(ty);
+            let values = all.values.iter().map(|value| both_forms(env, value, element));
+            all.with_values(element, values.collect::<Vec<_>>())
+        }
+        Datum::Oid(_) => Datum::Record(vec![value.clone(), write(env, value, ty)].into()),
+        _ => Datum::Null,
+    }
 }
 
 /// The name of an object; its OID if there is none.
@@ -255,20 +281,29 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
             })
         }
         _ => {
-            let (_, name, args) = callables(ty).find(|(known, ..)| *known == oid)?;
+            let member = callables(ty).find(|member| member.function.id.0 == oid.0)?;
+            let (name, args) = (member.function.name, member.function.args);
+            let path = names::with_catalog(search_path(env), &env.context);
+            let schema = quoted(env, env.catalog.schema_name(member.schema(&env.catalog)?));
             let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);
             let shown = if is_operator {
                 name.to_owned()
             } else {
                 quoted(env, name)
             };
-            if matches!(ty, Oid::REGPROC | Oid::REGOPER) {
-                let is_overloaded = callables(ty).any(|(other, known, _)| known == name && other != oid);
-                return Some(if is_overloaded {
-                    format!("pg_catalog.{shown}")
-                } else {
-                    shown
-                });
+            let is_bare = matches!(ty, Oid::REGPROC | Oid::REGOPER);
+            let is_rival = |other: &Member| {
+                other.function.name == name
+                    && other.function.id.0 != oid.0
+                    && is_found(other, &env.catalog, &path)
+            };
+            let shown =
+                match is_found(member, &env.catalog, &path) && !(is_bare && callables(ty).any(is_rival)) {
+                    true => shown,
+                    false => format!("{schema}.{shown}"),
+                };
+            if is_bare {
+                return Some(shown);
             }
             let types: Vec<String> = args.iter().map(|ty| names::type_name(env, *ty)).collect();
             let left = if is_operator && args.len() == 1 {

@@ -5,6 +5,7 @@ pub(super) mod constraints;
 pub(super) mod privileges;
 pub(super) mod relations;
 pub(super) mod routines;
+pub(super) mod usage;
 pub(super) mod user_types;
 
 use meridian_sql_ir::catalog::Column;

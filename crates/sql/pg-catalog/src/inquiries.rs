@@ -9,6 +9,7 @@ use meridian_sql_ir::privileges::columns::{for_columns, granted_on};
 use meridian_sql_ir::privileges::inquiry;
 use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, Inquiry, SIGNATURES};
 use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Privilege, Privileges, Protected};
+use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::oid_at;
@@ -41,6 +42,12 @@ const ROLE_SIGNATURES: &[&[Oid]] = &[
     &[Oid::NAME, Oid::OID, Oid::TEXT],
     &[Oid::OID, Oid::NAME, Oid::TEXT],
     &[Oid::OID, Oid::OID, Oid::TEXT],
+];
+/// The forms of `([user,] setting, privileges)`.
+const PARAMETER_SIGNATURES: &[&[Oid]] = &[
+    &[Oid::TEXT, Oid::TEXT],
+    &[Oid::NAME, Oid::TEXT, Oid::TEXT],
+    &[Oid::OID, Oid::TEXT, Oid::TEXT],
 ];
 
 pub(super) fn functions() -> Vec<Descriptor> {
@@ -87,6 +94,13 @@ pub(super) fn functions() -> Vec<Descriptor> {
             Privilege::Create,
         )
     });
+    add("has_server_privilege", &SIGNATURES, |env, args| {
+        of_listed(env, args, "server", &[], Privilege::Usage)
+    });
+    add("has_foreign_data_wrapper_privilege", &SIGNATURES, |env, args| {
+        of_listed(env, args, "foreign-data wrapper", &[], Privilege::Usage)
+    });
+    add("has_parameter_privilege", PARAMETER_SIGNATURES, of_parameter);
     add("pg_has_role", ROLE_SIGNATURES, has_role);
     all
 }
@@ -246,6 +260,22 @@ fn of_listed(
         (None, Some(name)) => Err(SqlError::undefined_object(kind, name)),
         (None, None) => Ok(Datum::Null),
     }
+}
+
+/// The privileges for a setting cannot be granted, so only superusers have them.
+fn of_parameter(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let [user @ .., _, Datum::Text(list)] = args else {
+        return Ok(Datum::Null);
+    };
+    let named = |argument| inquiry::role(&env.context, &env.catalog, argument);
+    let user = user.first().map_or(Ok(env.context.user.as_str()), named)?;
+    for text in list.split(',').paced().map(str::trim) {
+        let upper = text.to_ascii_uppercase();
+        if !["SET", "ALTER SYSTEM"].contains(&upper.strip_suffix(" WITH GRANT OPTION").unwrap_or(&upper)) {
+            return Err(inquiry::unrecognized(text));
+        }
+    }
+    Ok(Datum::Bool(env.context.roles.is_superuser(user)))
 }
 
 fn has_role(env: &Env, args: &[Datum]) -> SqlResult<Datum> {

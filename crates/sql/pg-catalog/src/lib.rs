@@ -26,11 +26,13 @@ mod environment;
 pub mod expressions;
 pub mod extensions;
 mod identifiers;
+mod identities;
 pub mod indexes;
 mod information_schema;
 mod inquiries;
 mod jobs;
 pub mod keys;
+mod members;
 pub mod names;
 mod operators;
 mod partitions;
@@ -108,6 +110,7 @@ pub fn relations() -> impl Iterator<Item = &'static Relation> {
         information_schema::privileges::RELATIONS,
         information_schema::relations::RELATIONS,
         information_schema::routines::RELATIONS,
+        information_schema::usage::RELATIONS,
         information_schema::user_types::RELATIONS,
     ];
     topics.into_iter().flatten()
@@ -117,6 +120,7 @@ pub fn relations() -> impl Iterator<Item = &'static Relation> {
 pub fn functions() -> impl Iterator<Item = Descriptor> {
     let topics = [
         absent::FUNCTIONS,
+        access_methods::FUNCTIONS,
         acl::FUNCTIONS,
         built_in_acl::FUNCTIONS,
         attributes::FUNCTIONS,
@@ -128,6 +132,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         environment::FUNCTIONS,
         extensions::FUNCTIONS,
         identifiers::FUNCTIONS,
+        identities::FUNCTIONS,
         indexes::FUNCTIONS,
         partitions::FUNCTIONS,
         policies::FUNCTIONS,
@@ -148,7 +153,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         .flatten()
         .copied()
         .chain(inquiries::functions())
-        .chain(types::send_functions())
+        .chain(types::callable_functions())
 }
 
 /// Registers the relations and functions of all layers. Only the first call runs `assemble`.

@@ -1,5 +1,7 @@
 //! The operators of the registry, and those of users.
 
+use std::sync::LazyLock;
+
 use meridian_sql_functions::extensions;
 use meridian_sql_ir::catalog::operators_and_casts::Operator;
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
@@ -11,12 +13,13 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
 
 use crate::declare::{NO_OID, relation};
+use crate::members::Member;
 use crate::roles::owner_oid;
 use crate::{builtins, names, procedures, search_path};
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_operator = 2617;
-    |env| for operator in all().filter(|it| exists(env, it)).map(Entry::built_in).chain(of_users(env));
+    |env| for operator in members().iter().filter_map(|it| Entry::built_in(env, it)).chain(of_users(env));
     oid: oid = operator.oid,
     oprname: name = operator.name,
     oprnamespace: oid = operator.schema,
@@ -49,33 +52,26 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    fn built_in(operator: &'static Descriptor) -> Self {
+    fn built_in(env: &Env, member: &Member) -> Option<Self> {
+        let operator = member.function;
         let is_equality = operator.comparison == Some(Comparison::Equal);
-        Self {
+        Some(Self {
             oid: Oid(operator.id.0),
             name: operator.name,
-            schema: PG_CATALOG,
+            schema: member.schema(&env.catalog)?,
             owner: BOOTSTRAP,
             operands: operator.args.to_vec(),
             result: operator.result,
             function: builtins()
                 .functions
                 .function_of(operator)
-                // `pg_proc` lacks the functions of extensions.
-                .filter(|found| extensions::of_signature(found.name, found.args).is_none())
                 .map_or(NO_OID, |found| Oid(found.id.0)),
             commutator: partner(operator, COMMUTATORS, &swapped(operator.args)),
             negator: partner(operator, NEGATORS, operator.args),
             hashes: is_equality,
             merges: is_equality,
-        }
+        })
     }
-}
-
-/// False for a built-in operator that needs an extension which the database lacks.
-fn exists(env: &Env, operator: &Descriptor) -> bool {
-    extensions::required_for(operator.name, operator.args)
-        .is_none_or(|name| env.catalog.extension_schema(name).is_some())
 }
 
 fn swapped(operands: &[Oid]) -> Vec<Oid> {
@@ -186,12 +182,41 @@ const NEGATORS: &[(&str, &str)] = &[
     ("~~*", "!~~*"),
 ];
 
-pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
-    builtins()
-        .functions
-        .all()
-        .iter()
-        .filter(|found| found.is_operator && !found.is_internal)
+/// The comparisons for which the binder converts an operand, such as that of `int4` with `int8`.
+/// Each has the OID of its function.
+static CONVERTED: LazyLock<Vec<Descriptor>> = LazyLock::new(|| {
+    let registry = &builtins().functions;
+    let operator = |function: &Descriptor| {
+        let name = registry.symbol_of(function)?;
+        registry.exact(name, function.args).is_none().then(|| Descriptor {
+            name,
+            is_operator: true,
+            comparison: Comparison::of_symbol(name),
+            ..*function
+        })
+    };
+    registry.all().iter().filter_map(operator).collect()
+});
+
+/// The built-in operators that `pg_operator` may have.
+pub(super) fn members() -> &'static [Member] {
+    static ALL: LazyLock<Vec<Member>> = LazyLock::new(|| {
+        let registered = builtins().functions.all().iter();
+        let registered = registered.filter(|found| found.is_operator && !found.is_internal);
+        registered.chain(CONVERTED.iter()).map(Member::new).collect()
+    });
+    &ALL
+}
+
+/// The OID of the built-in operator with exactly this signature.
+pub(super) fn exact(symbol: &str, operands: &[Oid]) -> Option<Oid> {
+    let converted = || {
+        CONVERTED
+            .iter()
+            .find(|it| it.args == operands && it.name == symbol)
+    };
+    let found = builtins().functions.exact(symbol, operands).or_else(converted);
+    found.map(|found| Oid(found.id.0))
 }
 
 /// The binary operator on these types whose symbol is paired with that of another.
@@ -200,6 +225,5 @@ fn partner(operator: &Descriptor, pairs: &[(&str, &str)], args: &[Oid]) -> Oid {
         .iter()
         .flat_map(|&(left, right)| [(left, right), (right, left)]);
     let pair = both_ways.find(|(symbol, _)| *symbol == operator.name && args.len() == 2);
-    pair.and_then(|(_, other)| builtins().functions.exact(other, args))
-        .map_or(NO_OID, |found| Oid(found.id.0))
+    pair.and_then(|(_, other)| exact(other, args)).unwrap_or(NO_OID)
 }

@@ -1,6 +1,10 @@
 //! `pg_proc` and its relatives: the functions of the registry, and the routines of users.
 
 mod listed;
+mod unregistered;
+
+use std::collections::HashSet;
+use std::sync::LazyLock;
 
 use meridian_sql_ir::catalog::routine::{Mode, Parallel, Support};
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine, operator_classes};
@@ -11,10 +15,11 @@ use meridian_sql_ir::system::Relation;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use self::listed::{INTERNAL, PLPGSQL, SQL};
+use self::listed::{C, INTERNAL, PLPGSQL, SQL};
 pub(super) use self::listed::{Listed, Parameter};
 use crate::arguments::{int_at, oid_at, text_or_null};
 use crate::declare::{NO_OID, NULL, relation};
+use crate::members::Member;
 use crate::names::quoted;
 use crate::roles::owner_oid;
 use crate::{acl, builtins, names, routines};
@@ -89,7 +94,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         lanname: name = name,
         lanowner: oid = BOOTSTRAP,
         lanispl: bool = oid == PLPGSQL.0,
-        lanpltrusted: bool = oid != INTERNAL.0,
+        lanpltrusted: bool = oid != INTERNAL.0 && oid != C.0,
         lanplcallfoid: oid = if oid == PLPGSQL.0 { PLPGSQL_HANDLER } else { NO_OID },
         laninline: oid = NO_OID,
         lanvalidator: oid = NO_OID,
@@ -132,7 +137,10 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         ))
     }),
     Descriptor::catalog("pg_function_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
-        let is_visible = |found: Listed<'_>| found.routine.is_none_or(|it| routines::is_visible(env, it));
+        let is_visible = |found: Listed<'_>| match found.routine {
+            Some(routine) => routines::is_visible(env, routine),
+            None => is_searched(env, found.schema),
+        };
         Ok(find(env, args).map(is_visible).map_or(Datum::Null, Datum::Bool))
     }),
     Descriptor::catalog("pg_get_function_sqlbody", &[Oid::OID], Oid::TEXT, |env, args| {
@@ -155,55 +163,108 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         let oid = oid_at(args, 0);
         Ok(match env.catalog.routine(oid) {
             Some(found) => Datum::Bool(super::operators::is_visible(env, found)),
-            None => visibility(super::operators::all().any(|found| found.id.0 == oid.0)),
+            None => {
+                let found = super::operators::members()
+                    .iter()
+                    .find(|it| it.function.id.0 == oid.0);
+                visibility_in(env, found.and_then(|member| member.schema(&env.catalog)))
+            }
         })
     }),
     Descriptor::catalog("pg_collation_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
         Ok(visibility(Collation::from_oid(oid_at(args, 0)).is_some()))
     }),
-    Descriptor::catalog("pg_opclass_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
-        Ok(visibility(
-            operator_classes::all().any(|class| class.oid == oid_at(args, 0)),
+    Descriptor::catalog("pg_opclass_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
+        let found = operator_classes::all().find(|class| class.oid == oid_at(args, 0));
+        Ok(visibility_in(
+            env,
+            found.and_then(|class| Some(class.home(&env.catalog)?.0)),
         ))
     }),
-    Descriptor::catalog("pg_opfamily_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
-        Ok(visibility(
-            operator_classes::all().any(|class| class.family == oid_at(args, 0)),
+    Descriptor::catalog("pg_opfamily_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
+        let found = operator_classes::all().find(|class| class.family == oid_at(args, 0));
+        Ok(visibility_in(
+            env,
+            found.and_then(|class| Some(class.home(&env.catalog)?.0)),
         ))
     }),
 ];
 
-pub(super) const LANGUAGES: &[(Oid, &str)] = &[INTERNAL, SQL, PLPGSQL];
+pub(super) const LANGUAGES: &[(Oid, &str)] = &[INTERNAL, C, SQL, PLPGSQL];
 
-/// The functions in `pg_catalog`. Dumps would try to create those of other schemas.
-pub fn all() -> impl Iterator<Item = &'static Descriptor> {
-    let registered = builtins().functions.all().iter();
-    let listed =
-        registered.filter(|found| !found.is_operator && !found.is_internal && found.schema == "pg_catalog");
-    // Those for the types of extensions are not in `pg_catalog`.
-    let listed = listed.filter(|found| found.args.iter().all(|ty| ty.extension().is_none()));
-    let listed = listed.filter(|found| {
-        meridian_sql_functions::extensions::of_function(found.name)
-            .is_none_or(|(_, is_always_there)| is_always_there)
+/// The built-in functions that `pg_proc` may have. Dumps would try to create those of `meridian`.
+pub(super) fn members() -> &'static [Member] {
+    static ALL: LazyLock<Vec<Member>> = LazyLock::new(|| {
+        let (registry, io) = (&builtins().functions, &*super::types::IO_FUNCTIONS);
+        let of_types: HashSet<&str> = io.iter().map(|found| found.name).collect();
+        let registered = registry.all().iter().filter(|found| {
+            !(found.is_operator || found.is_internal || of_types.contains(found.name))
+                && found.schema == "pg_catalog"
+                && registry.variadic_form(found).is_none()
+        });
+        let others = unregistered::FUNCTIONS.iter();
+        let others = others.filter(|found| registry.exact(found.name, found.args).is_none());
+        io.iter()
+            .chain(registered)
+            .chain(others)
+            .map(Member::new)
+            .collect()
     });
-    let listed = listed.filter(|found| !found.name.ends_with("send"));
-    let listed = listed.filter(|found| builtins().functions.variadic_form(found).is_none());
-    super::types::IO_FUNCTIONS.iter().chain(listed)
+    &ALL
+}
+
+/// Those that need no extension.
+pub fn all() -> impl Iterator<Item = &'static Descriptor> {
+    let always = members().iter().filter(|member| member.is_always_there);
+    always.map(|member| member.function)
+}
+
+/// Those that a database has.
+pub(super) fn built_in(env: &Env) -> impl Iterator<Item = Listed<'_>> {
+    let all = members().iter();
+    all.filter_map(|member| Some(Listed::of_built_in(member.function, member.schema(&env.catalog)?)))
 }
 
 /// Those and the routines of users.
 pub(super) fn listed(env: &Env) -> impl Iterator<Item = Listed<'_>> {
     let routines = env.catalog.routines();
     let routines = routines.filter(|found| found.notation.is_none());
-    all()
-        .map(Listed::of_built_in)
-        .chain(routines.map(|found| Listed::of_routine(found)))
+    built_in(env).chain(routines.map(|found| Listed::of_routine(found)))
 }
 
 fn find<'a>(env: &'a Env, args: &[Datum]) -> Option<Listed<'a>> {
     let oid = oid_at(args, 0);
     let routine = env.catalog.routine(oid).map(|found| Listed::of_routine(found));
-    routine.or_else(|| all().find(|found| found.id.0 == oid.0).map(Listed::of_built_in))
+    routine.or_else(|| {
+        let member = members().iter().find(|member| member.function.id.0 == oid.0)?;
+        Some(Listed::of_built_in(member.function, member.schema(&env.catalog)?))
+    })
+}
+
+/// The OID of the function with this name that only `pg_proc` describes.
+pub(super) fn oid_of(name: Option<&str>) -> Oid {
+    let found = name.and_then(|name| unregistered::FUNCTIONS.iter().rfind(|found| found.name == name));
+    found.map_or(NO_OID, |found| Oid(found.id.0))
+}
+
+/// The OID of the function that has the name of one type and takes another.
+pub(super) fn conversion(from: Oid, to: Oid) -> Option<Oid> {
+    let name = to.built_in()?.name;
+    let found = builtins().functions.exact(name, &[from]).or_else(|| {
+        let mut others = unregistered::FUNCTIONS.iter();
+        others.find(|found| found.name == name && found.args == [from])
+    });
+    found.map(|found| Oid(found.id.0))
+}
+
+/// Whether the search path has a schema. Nothing hides a built-in object there.
+pub(super) fn is_searched(env: &Env, schema: Oid) -> bool {
+    schema == PG_CATALOG || crate::search_path(env).contains(&schema)
+}
+
+/// The visibility of a built-in object in this schema, if there is one.
+fn visibility_in(env: &Env, schema: Option<Oid>) -> Datum {
+    schema.map_or(Datum::Null, |schema| Datum::Bool(is_searched(env, schema)))
 }
 
 /// For kinds of objects that exist only in `pg_catalog`, so that nothing can hide them.
@@ -358,7 +419,7 @@ fn definition(env: &Env, function: &Listed<'_>) -> SqlResult<String> {
     Ok(format!(
         "CREATE OR REPLACE FUNCTION {}({parameters})\n RETURNS {}\n LANGUAGE internal\n {volatility}{strict}\n\
          AS $function${name}$function$\n",
-        names::qualified(env, PG_CATALOG, name),
+        names::qualified(env, function.schema, name),
         result(env, function).unwrap_or_default()
     ))
 }

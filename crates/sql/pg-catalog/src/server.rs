@@ -35,7 +35,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_replication_origin_status = 12332, is_restricted = true;
         empty;
-        local_id: oid, external_id: text, remote_lsn: text, local_lsn: text,
+        local_id: oid, external_id: text, remote_lsn: pg_lsn, local_lsn: pg_lsn,
     },
     relation! {
         PG_CATALOG.pg_stat_gssapi = 12253;
@@ -47,6 +47,13 @@ pub(super) static RELATIONS: &[Relation] = &[
         empty;
         pid: int4, phase: text, backup_total: int8, backup_streamed: int8, tablespaces_total: int8,
         tablespaces_streamed: int8,
+    },
+    relation! {
+        PG_CATALOG.pg_stat_progress_analyze = 12297;
+        empty;
+        pid: int4, datid: oid, datname: name, relid: oid, phase: text, sample_blks_total: int8,
+        sample_blks_scanned: int8, ext_stats_total: int8, ext_stats_computed: int8,
+        child_tables_total: int8, child_tables_done: int8, current_child_table_relid: oid,
     },
     relation! {
         PG_CATALOG.pg_stat_progress_cluster = 12307;

@@ -11,6 +11,10 @@ use super::declare::{NULL, relation};
 
 /// The position of `pg_settings` among the relations.
 const PG_SETTINGS: usize = 0;
+/// That of `pg_cursors`.
+const PG_CURSORS: usize = 1;
+/// That of `pg_prepared_statements`.
+const PG_PREPARED_STATEMENTS: usize = 2;
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog_set(
@@ -18,6 +22,15 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         &[],
         RELATIONS[PG_SETTINGS].columns,
         |env, _| (RELATIONS[PG_SETTINGS].rows)(env, &Scope::ALL).map(rows_of),
+    ),
+    Descriptor::catalog_set("pg_cursor", &[], RELATIONS[PG_CURSORS].columns, |env, _| {
+        (RELATIONS[PG_CURSORS].rows)(env, &Scope::ALL).map(rows_of)
+    }),
+    Descriptor::catalog_set(
+        "pg_prepared_statement",
+        &[],
+        RELATIONS[PG_PREPARED_STATEMENTS].columns,
+        |env, _| (RELATIONS[PG_PREPARED_STATEMENTS].rows)(env, &Scope::ALL).map(rows_of),
     ),
     Descriptor::catalog_set(
         "pg_listening_channels",

@@ -28,7 +28,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         PG_CATALOG.pg_replication_slots = 12257, needs = Needs::Slots;
         empty;
         slot_name: name, plugin: name, slot_type: text, datoid: oid, database: name,
-        temporary: bool, active: bool, active_pid: int4, xmin: text, catalog_xmin: text,
+        temporary: bool, active: bool, active_pid: int4, xmin: xid, catalog_xmin: xid,
         restart_lsn: pg_lsn, confirmed_flush_lsn: pg_lsn, wal_status: text, safe_wal_size: int8,
         two_phase: bool,
     },

@@ -15,7 +15,7 @@ use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::types::{BUILT_IN, Category, TypeKind};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-pub(super) use self::io::{IO_FUNCTIONS, send_functions};
+pub(super) use self::io::{IO_FUNCTIONS, callable_functions};
 use crate::arguments::{int_at, oid_at};
 use crate::collations::default_collation;
 use crate::declare::{NO_OID, relation};
@@ -45,7 +45,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         typisdefined: bool = true,
         typdelim: char = if ty.element.unwrap_or(ty.oid) == Oid::BOX { ";" } else { "," },
         typrelid: oid = ty.object.filter(|_| ty.oid.is_composite()).map_or(NO_OID, Object::oid),
-        typsubscript: regproc = NO_OID,
+        typsubscript: regproc = super::procedures::oid_of(ty.subscript_handler()),
         typelem: oid = match ty.oid {
             Oid::NAME => Oid::CHAR,
             oid => ty.element.or(meridian_sql_functions::geometry::element_type(oid)).unwrap_or(NO_OID),
@@ -257,6 +257,16 @@ impl<'a> Entry<'a> {
     fn domain(&self) -> Option<(&'a UserType, &'a Domain)> {
         let found = self.object?.as_type().filter(|found| found.oid == self.oid)?;
         Some((found, found.as_domain()?))
+    }
+
+    /// The name of the function by which tools tell arrays from other types that have elements.
+    fn subscript_handler(&self) -> Option<&'static str> {
+        match self.oid {
+            _ if self.kind == "d" => None,
+            Oid::JSONB => Some("jsonb_subscript_handler"),
+            Oid::NAME | Oid::POINT | Oid::LSEG | Oid::BOX | Oid::LINE => Some("raw_array_subscript_handler"),
+            _ => self.element.map(|_| "array_subscript_handler"),
+        }
     }
 
     fn collation(&self, catalog: &Catalog) -> Oid {

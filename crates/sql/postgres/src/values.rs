@@ -4,6 +4,7 @@ use std::mem::take;
 
 use bytes::{Bytes, BytesMut};
 use meridian_sql_types::charset::Charset;
+use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::types::long::{self, Long, Part};
@@ -94,12 +95,28 @@ pub(crate) fn parameters(bind: &Bind, prepared: &Prepared, context: &Context) ->
     let values = bind.parameters.iter().zip(formats).zip(types);
     let mut read = Vec::with_capacity(count);
     for ((value, format), oid) in values {
+        let number = read.len() + 1;
         read.push(match value {
-            Some(value) => parameter(value, format, *oid, context)?,
+            Some(value) => parameter(value, format, *oid, context)
+                .map_err(|error| in_parameter(error, &bind.portal, number, format))?,
             None => Datum::Null,
         });
     }
     Ok(read)
+}
+
+/// Says in the context of an error which parameter could not be read. Its value may be a secret.
+#[cold]
+fn in_parameter(mut error: SqlError, portal: &str, number: usize, format: Format) -> SqlError {
+    if error.message == "incorrect binary data format" {
+        error.message += &format!(" in bind parameter {number}");
+    }
+    let has_text = format == Format::Text && error.code != state::CHARACTER_NOT_IN_REPERTOIRE;
+    let value = if has_text { " = '...'" } else { "" };
+    error.within(&match portal {
+        "" => format!("unnamed portal parameter ${number}{value}"),
+        _ => format!("portal \"{portal}\" parameter ${number}{value}"),
+    })
 }
 
 fn parameter(value: &Bytes, format: Format, oid: Oid, context: &Context) -> SqlResult<Datum> {

@@ -255,6 +255,6 @@ pub(crate) fn is_relocatable(name: &str) -> bool {
 /// Whether a function turns an argument of any type into text, without knowing the catalog.
 fn prints(function: &Descriptor, declared: Oid) -> bool {
     matches!(declared, Oid::ANY | Oid::ANYELEMENT | Oid::ANYARRAY | Oid::RECORD)
-        && matches!(function.result, Oid::TEXT | Oid::JSON | Oid::JSONB)
+        && matches!(function.result, Oid::TEXT | Oid::CSTRING | Oid::JSON | Oid::JSONB)
         && !matches!(function.implementation, Implementation::Catalog(_))
 }

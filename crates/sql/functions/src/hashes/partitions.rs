@@ -21,53 +21,55 @@ const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// The hash of the values of a partition key. NULLs do not count.
 pub fn partition_hash<'a>(values: impl IntoIterator<Item = &'a Datum>) -> u64 {
     let present = values.into_iter().filter(|value| !value.is_null());
-    present.map(of_value).fold(0, |row, value| {
+    present.map(|value| of_value(value, SEED)).fold(0, |row, value| {
         let mixed = value.wrapping_add(0x49a0_f4dd_15e5_a8e3).wrapping_add(row << 54);
         row ^ mixed.wrapping_add(row >> 7)
     })
 }
 
 /// Equal values have one hash, also if their integers or floats differ in width.
-fn of_value(value: &Datum) -> u64 {
+pub(super) fn of_value(value: &Datum, seed: u64) -> u64 {
     match value {
         Datum::Null => 0,
-        Datum::Bool(value) => of_integer((*value).into()),
-        Datum::Int2(number) => of_integer((*number).into()),
-        Datum::Int4(number) | Datum::Date(number) => of_integer((*number).into()),
+        Datum::Bool(value) => of_integer((*value).into(), seed),
+        Datum::Int2(number) => of_integer((*number).into(), seed),
+        Datum::Int4(number) | Datum::Date(number) => of_integer((*number).into(), seed),
         Datum::Int8(number) | Datum::Time(number) | Datum::Timestamp(number) | Datum::TimestampTz(number) => {
-            of_integer(*number)
+            of_integer(*number, seed)
         }
-        Datum::TimeTz(micros, zone) => of_integer(*micros) ^ of_integer((*zone).into()),
+        Datum::TimeTz(micros, zone) => of_integer(*micros, seed) ^ of_integer((*zone).into(), seed),
         Datum::Interval(span) => {
             let days = i64::from(span.months) * 30 + i64::from(span.days);
-            of_integer(days.wrapping_mul(MICROS_PER_DAY).wrapping_add(span.micros))
+            of_integer(days.wrapping_mul(MICROS_PER_DAY).wrapping_add(span.micros), seed)
         }
-        Datum::Oid(oid) => of_bytes(&oid.0.to_le_bytes()),
-        Datum::Float4(number) => of_float((*number).into()),
-        Datum::Float8(number) => of_float(*number),
-        Datum::Numeric(Numeric::Finite(number)) => of_numeric(number),
-        Datum::Numeric(_) => SEED,
-        Datum::Text(text) | Datum::Json(text) => of_bytes(text.as_bytes()),
-        Datum::Bytea(bytes) => of_bytes(bytes),
-        Datum::Uuid(bytes) => of_bytes(bytes),
+        Datum::Oid(oid) => of_bytes(&oid.0.to_le_bytes(), seed),
+        Datum::Float4(number) => of_float((*number).into(), seed),
+        Datum::Float8(number) => of_float(*number, seed),
+        Datum::Numeric(Numeric::Finite(number)) => of_numeric(number, seed),
+        Datum::Numeric(_) => seed,
+        Datum::Text(text) | Datum::Json(text) => of_bytes(text.as_bytes(), seed),
+        Datum::Bytea(bytes) => of_bytes(bytes, seed),
+        Datum::Uuid(bytes) => of_bytes(bytes, seed),
         Datum::Inet(value) => {
             let family = if value.address.is_ipv4() { 2 } else { 3 };
-            of_bytes(&[vec![family, value.bits], inet::octets(*value)].concat())
+            of_bytes(&[vec![family, value.bits], inet::octets(*value)].concat(), seed)
         }
-        Datum::Jsonb(json) => of_jsonb(json),
+        Datum::Jsonb(json) => of_jsonb(json, seed),
         // PostgreSQL hashes the OID of the label, which no dump keeps.
-        Datum::Enum(value) => of_integer(value.ordinal),
-        Datum::Array(array) => of_list(1, array.values.iter().map(of_value)),
-        Datum::Record(fields) => with_stack(|| of_list(0, fields.iter().map(of_value))),
-        Datum::Range(range) if range.ty.is_multirange() => of_list(1, range.spans.iter().map(of_span)),
+        Datum::Enum(value) => of_integer(value.ordinal, seed),
+        Datum::Array(array) => of_list(1, array.values.iter().map(|value| of_value(value, seed))),
+        Datum::Record(fields) => with_stack(|| of_list(0, fields.iter().map(|value| of_value(value, seed)))),
+        Datum::Range(range) if range.ty.is_multirange() => {
+            of_list(1, range.spans.iter().map(|span| of_span(span, seed)))
+        }
         Datum::Range(range) => range
             .spans
             .first()
-            .map_or_else(|| rotated(of_integer(1)), of_span),
+            .map_or_else(|| rotated(of_integer(1, seed)), |span| of_span(span, seed)),
         Datum::Opaque(Oid::PG_LSN | Oid::XID8, bytes) => {
-            of_integer(bytes.first_chunk().copied().map_or(0, i64::from_be_bytes))
+            of_integer(bytes.first_chunk().copied().map_or(0, i64::from_be_bytes), seed)
         }
-        Datum::Opaque(ty, bytes) => of_bytes(&sort_key(*ty, bytes)),
+        Datum::Opaque(ty, bytes) => of_bytes(&sort_key(*ty, bytes), seed),
     }
 }
 
@@ -81,66 +83,73 @@ fn rotated(hash: u64) -> u64 {
 }
 
 /// Hashes the ends, and bits that tell their kinds. The lowest bit is that of an empty range.
-fn of_span(span: &Span) -> u64 {
+fn of_span(span: &Span, seed: u64) -> u64 {
     let end = |bound: &Bound<Datum>| match bound {
-        Bound::Excluded(value) => (0, of_value(value)),
-        Bound::Included(value) => (2, of_value(value)),
+        Bound::Excluded(value) => (0, of_value(value, seed)),
+        Bound::Included(value) => (2, of_value(value, seed)),
         Bound::Unbounded => (8, 0),
     };
     let ((lower_kind, lower), (upper_kind, upper)) = (end(&span.lower), end(&span.upper));
-    rotated(of_integer(lower_kind | upper_kind << 1) ^ lower) ^ upper
+    rotated(of_integer(lower_kind | upper_kind << 1, seed) ^ lower) ^ upper
 }
 
 const JSON_ARRAY: u64 = 0x4000_0000_4000_0000;
 const JSON_OBJECT: u64 = 0x2000_0000_2000_0000;
 
-fn of_jsonb(json: &Json) -> u64 {
+fn of_jsonb(json: &Json, seed: u64) -> u64 {
     match json {
-        Json::Array(all) if all.is_empty() => SEED,
-        Json::Object(all) if all.is_empty() => SEED,
-        Json::Array(_) | Json::Object(_) => with_json(0, json),
+        Json::Array(all) if all.is_empty() => seed,
+        Json::Object(all) if all.is_empty() => seed,
+        Json::Array(_) | Json::Object(_) => with_json(0, json, seed),
         // A scalar counts as an array of one element.
-        _ => with_json(JSON_ARRAY, json),
+        _ => with_json(JSON_ARRAY, json, seed),
     }
 }
 
 /// Continues a hash with the keys and scalars of a value.
-fn with_json(hash: u64, json: &Json) -> u64 {
-    let member =
-        |hash, (key, value): &(Arc<str>, Json)| with_json(rotated(hash) ^ of_bytes(key.as_bytes()), value);
+fn with_json(hash: u64, json: &Json, seed: u64) -> u64 {
+    let member = |hash, (key, value): &(Arc<str>, Json)| {
+        with_json(rotated(hash) ^ of_bytes(key.as_bytes(), seed), value, seed)
+    };
     match json {
-        Json::Null => rotated(hash) ^ (SEED + 1),
-        Json::Bool(value) => rotated(hash) ^ of_integer((*value).into()),
-        Json::Number(number) => rotated(hash) ^ of_numeric(number),
-        Json::String(text) => rotated(hash) ^ of_bytes(text.as_bytes()),
-        Json::Array(all) => with_stack(|| all.iter().fold(hash ^ JSON_ARRAY, with_json)),
+        Json::Null => rotated(hash) ^ seed.wrapping_add(1),
+        Json::Bool(value) => rotated(hash) ^ of_integer((*value).into(), seed),
+        Json::Number(number) => rotated(hash) ^ of_numeric(number, seed),
+        Json::String(text) => rotated(hash) ^ of_bytes(text.as_bytes(), seed),
+        Json::Array(all) => with_stack(|| {
+            all.iter()
+                .fold(hash ^ JSON_ARRAY, |hash, json| with_json(hash, json, seed))
+        }),
         Json::Object(all) => with_stack(|| all.iter().fold(hash ^ JSON_OBJECT, member)),
     }
 }
 
-fn of_bytes(bytes: &[u8]) -> u64 {
-    extended(bytes, SEED)
+fn of_bytes(bytes: &[u8], seed: u64) -> u64 {
+    extended(bytes, seed)
 }
 
-fn of_integer(number: i64) -> u64 {
+fn of_integer(number: i64, seed: u64) -> u64 {
     let (low, high) = (number as u32, (number >> 32) as u32);
-    of_bytes(&(low ^ if number >= 0 { high } else { !high }).to_le_bytes())
+    of_bytes(
+        &(low ^ if number >= 0 { high } else { !high }).to_le_bytes(),
+        seed,
+    )
 }
 
-fn of_float(number: f64) -> u64 {
+fn of_float(number: f64, seed: u64) -> u64 {
     match number {
-        0.0 => SEED,
-        _ if number.is_nan() => of_bytes(&f64::NAN.to_le_bytes()),
-        _ => of_bytes(&number.to_le_bytes()),
+        0.0 => seed,
+        _ if number.is_nan() => of_bytes(&f64::NAN.to_le_bytes(), seed),
+        _ => of_bytes(&number.to_le_bytes(), seed),
     }
 }
 
 /// Hashes the digits to the base 10,000 without the zeros at either end, and their weight.
-fn of_numeric(number: &BigDecimal) -> u64 {
+fn of_numeric(number: &BigDecimal, seed: u64) -> u64 {
     let (integer, scale) = numeric::normalized(number);
     let decimal = numeric::magnitude_digits(&integer);
     if decimal == "0" {
-        return SEED - 1;
+        return seed.wrapping_sub(1);
     }
     let padding = (-scale).rem_euclid(4);
     let decimal = decimal + &"0".repeat(padding as usize);
@@ -152,5 +161,5 @@ fn of_numeric(number: &BigDecimal) -> u64 {
     let digits: Vec<u16> = decimal.as_bytes().rchunks(4).rev().map(digit).collect();
     let weight = digits.len() as i64 - 1 - (scale + padding) / 4;
     let bytes: Vec<u8> = digits.into_iter().flat_map(u16::to_le_bytes).collect();
-    of_bytes(&bytes) ^ weight.cast_unsigned()
+    of_bytes(&bytes, seed) ^ weight.cast_unsigned()
 }

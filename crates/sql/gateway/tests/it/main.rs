@@ -75,4 +75,5 @@ mod unicode;
 mod user_types;
 mod users;
 mod waits;
+mod wire_forms;
 mod without_locks;

@@ -65,7 +65,7 @@ async fn missing_functions_of_extensions_are_not_taken_for_misspelt() {
         a: SELECT soundex('a') => error 42883
         a: CREATE EXTENSION pgcrypto; CREATE EXTENSION fuzzystrmatch
         a: SELECT soundex('a') => error 0A000
-        a: SELECT public.pgp_sym_encrypt('a', 'b') => error 0A000";
+        a: SELECT public.pgp_pub_encrypt('a', 'b') => error 0A000";
     Nodes::open().await.run(script).await;
 }
 

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use meridian_sql_functions as built_in;
 use meridian_sql_types::Oid;
 
-use super::{Descriptor, FunctionId, operator_functions, window};
+use super::{Descriptor, FunctionId, operator_functions, other_names, window};
 
 /// Above the OIDs that PostgreSQL assigns by hand, and far below those of user objects.
 const FIRST_ID: u32 = 7_000;
@@ -19,8 +19,11 @@ static OPERANDS: LazyLock<Vec<Vec<Oid>>> = LazyLock::new(|| {
     built_in::operators().map(operands).collect()
 });
 
-static OPERATOR_FUNCTIONS: LazyLock<Vec<operator_functions::OperatorFunction>> =
-    LazyLock::new(|| operator_functions::all().collect());
+static OPERATOR_FUNCTIONS: LazyLock<Vec<operator_functions::OperatorFunction>> = LazyLock::new(|| {
+    operator_functions::all()
+        .chain(other_names::converted_comparisons())
+        .collect()
+});
 
 /// All functions and operators. Expressions borrow from it, so it is kept in a static.
 #[derive(Debug)]
@@ -46,10 +49,18 @@ impl Registry {
         descriptors.extend(operators.map(|(operator, args)| Descriptor::of_operator(operator, args)));
 
         let mut known: HashMap<_, _> = descriptors.iter().map(|it| ((it.name, it.args), *it)).collect();
+        descriptors.extend(other_names::SYNONYMS.iter().filter_map(|&(name, usual, args)| {
+            Some(Descriptor {
+                name,
+                ..*known.get(&(usual, args))?
+            })
+        }));
         let (mut symbols, mut functions) = (HashMap::new(), HashMap::new());
         for found in OPERATOR_FUNCTIONS.iter() {
             let (name, args) = (found.name, found.args.as_slice());
-            let Some(operator) = known.get(&(found.symbol, args)).copied() else {
+            let operator = known.get(&(found.symbol, args)).copied();
+            let Some(operator) = operator.or_else(|| other_names::converted_operator(found.symbol, args))
+            else {
                 continue;
             };
             functions.insert((found.symbol, args), name);

@@ -3,14 +3,12 @@
 use meridian_sql_types::SqlError;
 
 const IN_PG_CATALOG: &str = "\
-    pg_backend_memory_contexts pg_config pg_shmem_allocations pg_stat_progress_analyze \
+    pg_backend_memory_contexts pg_config pg_shmem_allocations \
     pg_stat_recovery_prefetch pg_stat_xact_all_tables pg_stat_xact_sys_tables \
     pg_stat_xact_user_tables pg_statistic pg_timezone_abbrevs";
 
-const IN_INFORMATION_SCHEMA: &str = "\
-    check_constraint_routine_usage data_type_privileges role_udt_grants routine_column_usage \
-    routine_routine_usage routine_sequence_usage routine_table_usage sql_features \
-    sql_implementation_info sql_parts sql_sizing udt_privileges view_routine_usage";
+const IN_INFORMATION_SCHEMA: &str =
+    "data_type_privileges sql_features sql_implementation_info sql_parts sql_sizing";
 
 /// The error for a name that was not found, if it is that of such a relation.
 pub fn missing_relation(schema: Option<&str>, name: &str) -> Option<SqlError> {

@@ -66,7 +66,7 @@ pub(crate) fn part_owners(catalog: &Catalog, part: Oid) -> impl Iterator<Item = 
     })
 }
 
-fn constraint_name(holder: &Object, oid: Oid) -> Option<&str> {
+pub(crate) fn constraint_name(holder: &Object, oid: Oid) -> Option<&str> {
     let checks = holder.as_type().into_iter().flat_map(|found| found.checks());
     let of_table = holder
         .as_table()

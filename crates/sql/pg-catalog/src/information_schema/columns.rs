@@ -104,8 +104,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         INFORMATION_SCHEMA.column_udt_usage = 13290, keys = &[keys::name("table_name")];
         |env, scope| for (class, column, _) in all(env, scope, NONE);
         udt_catalog: name = &env.context.database,
-        udt_schema: name = type_schema(env, column.ty.oid),
-        udt_name: name = type_name(env, column.ty.oid),
+        udt_schema: name = type_schema(env, underlying(env, &column)),
+        udt_name: name = type_name(env, underlying(env, &column)),
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(class.schema),
         table_name: name = class.name,
@@ -179,7 +179,9 @@ fn arrays<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Entry<'a>, C
     all(env, scope, FOR_COLUMNS)
         .into_iter()
         .filter_map(|(class, column, _)| {
-            let element = types::Entry::of(&env.catalog, column.ty.oid)?.element?;
+            let element = types::Entry::of(&env.catalog, column.ty.oid)
+                .filter(|_| domain(env, &column).is_none())?
+                .element?;
             Some((class, column, element))
         })
 }

@@ -139,7 +139,12 @@ fn checks(env: &Env, scope: &Scope) -> Vec<(Oid, String, String)> {
     for domain in types.filter(|found| is_shown(env, found.oid, NONE)) {
         for check in domain.checks() {
             let condition = crate::domains::shown_check(env, domain, &check.condition, false);
-            all.push((domain.schema, check.name.clone(), format!("({condition})")));
+            let validity = if check.is_unchecked { " NOT VALID" } else { "" };
+            all.push((
+                domain.schema,
+                check.name.clone(),
+                format!("({condition}){validity}"),
+            ));
         }
     }
     all

@@ -18,6 +18,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
     column_privileges::<false>().renamed("role_column_grants", 13344),
     usage_privileges::<true>(),
     usage_privileges::<false>().renamed("role_usage_grants", 13459),
+    udt_privileges::<true>(),
+    udt_privileges::<false>().renamed("role_udt_grants", 13450),
     routine_privileges::<true>(),
     routine_privileges::<false>().renamed("role_routine_grants", 13358),
     relation! {
@@ -73,16 +75,31 @@ const fn column_privileges<const WITH_PUBLIC: bool>() -> Relation {
 
 const fn usage_privileges<const WITH_PUBLIC: bool>() -> Relation {
     relation! {
-        INFORMATION_SCHEMA.usage_privileges = 13454, keys = const { &[keys::name("object_name")] };
-        |env, scope| for grant in
-            grants(env, scope, Class::Sequence, WITH_PUBLIC).filter(|it| it.privilege == Privilege::Usage);
+        INFORMATION_SCHEMA.usage_privileges = 13454;
+        |env, scope| for grant in grants(env, scope, Class::Sequence, WITH_PUBLIC)
+            .chain(grants(env, scope, Class::Type, WITH_PUBLIC).filter(|it| is_domain(it.object)))
+            .filter(|it| it.privilege == Privilege::Usage);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
         object_catalog: name = &env.context.database,
         object_schema: name = env.catalog.schema_name(grant.object.schema()),
         object_name: name = grant.object.name(),
-        object_type: varchar = "SEQUENCE",
+        object_type: varchar = if is_domain(grant.object) { "DOMAIN" } else { "SEQUENCE" },
         privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    }
+}
+
+const fn udt_privileges<const WITH_PUBLIC: bool>() -> Relation {
+    relation! {
+        INFORMATION_SCHEMA.udt_privileges = 13445;
+        |env, scope| for grant in of_composites(env, scope, WITH_PUBLIC);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        udt_catalog: name = &env.context.database,
+        udt_schema: name = env.catalog.schema_name(grant.object.schema()),
+        udt_name: name = grant.object.name(),
+        privilege_type: varchar = "TYPE USAGE",
         is_grantable: yes_or_no = grant.is_grantable,
     }
 }
@@ -139,11 +156,41 @@ fn grants<'a>(
     let mut all = Vec::new();
     for object in scope
         .objects(&env.catalog)
-        .filter(|object| Class::of(object) == class)
+        .filter(|object| Class::of(object) == class && is_standard(env, object))
     {
         all.extend(listed(env, object, acl::entries(env, object), with_public));
     }
     all.into_iter()
+}
+
+/// The standard has no materialized views, operators or casts, and no sequences of identities.
+fn is_standard(env: &Env, object: &Object) -> bool {
+    match object {
+        Object::Table(table) => table.materialized.is_none(),
+        Object::Routine(routine) => routine.notation.is_none(),
+        Object::Sequence(sequence) => !super::relations::is_identity(env, sequence),
+        _ => true,
+    }
+}
+
+fn is_domain(object: &Object) -> bool {
+    object.as_type().is_some_and(|found| found.as_domain().is_some())
+}
+
+/// The privileges for composite types. The row type of a relation has the default ones.
+fn of_composites<'a>(env: &'a Env, scope: &Scope, with_public: bool) -> Vec<Grant<'a>> {
+    let mut all = Vec::new();
+    for object in scope
+        .objects(&env.catalog)
+        .filter(|it| it.ty().is_some_and(|ty| ty.is_composite()))
+    {
+        let entries = match Class::of(object) {
+            Class::Type => acl::entries(env, object),
+            _ => Class::Type.defaults(shown_owner(env, object.owner())).0,
+        };
+        all.extend(listed(env, object, entries, with_public));
+    }
+    all
 }
 
 /// The single privileges in the entries of an ACL that concern the user.
@@ -172,7 +219,7 @@ fn of_columns<'a>(
     let mut all = Vec::new();
     for object in scope
         .objects(&env.catalog)
-        .filter(|object| Class::of(object) == Class::Table)
+        .filter(|object| Class::of(object) == Class::Table && is_standard(env, object))
     {
         let mut whole = listed(env, object, acl::entries(env, object), with_public);
         whole.retain(|grant| super::FOR_COLUMNS(grant.privilege));

@@ -163,13 +163,16 @@ fn own_view<'a>(env: &Env, class: &Entry<'a>) -> Option<&'a View> {
     class.view().filter(|view| is_shown(env, view.oid, NONE))
 }
 
-/// The sequence of an identity column is a part of that column.
 fn is_listed(env: &Env, sequence: &Sequence) -> bool {
+    is_shown(env, sequence.oid, ANY) && !is_identity(env, sequence)
+}
+
+/// The sequence of an identity column is a part of that column.
+pub(super) fn is_identity(env: &Env, sequence: &Sequence) -> bool {
     let column = sequence
         .owned_by
         .and_then(|(table, id)| env.catalog.table(table)?.column(id));
-    is_shown(env, sequence.oid, ANY)
-        && column.is_none_or(|column| !sequences::is_identity_of(sequence, column))
+    column.is_some_and(|column| sequences::is_identity_of(sequence, column))
 }
 
 /// Each view with a relation of the user's that it reads, and the ids of the columns.
@@ -183,7 +186,7 @@ fn view_usage<'a>(env: &'a Env, scope: &Scope) -> Vec<(&'a View, Entry<'a>, Vec<
         for (oid, ids) in used.into_iter().filter(|(oid, _)| is_shown(env, *oid, NONE)) {
             all.extend(
                 classes::find(env, oid)
-                    .filter(|class| class.kind() != "S")
+                    .filter(|class| matches!(class.kind(), "r" | "p" | "v"))
                     .map(|class| (view, class, ids)),
             );
         }

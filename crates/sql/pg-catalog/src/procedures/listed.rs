@@ -1,7 +1,7 @@
 //! One view of built-in functions and the routines of users.
 
+use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Aggregate, Language, Mode, Parallel};
-use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation, Volatility};
 use meridian_sql_types::Oid;
@@ -37,11 +37,15 @@ pub(crate) struct Parameter<'a> {
 }
 
 pub(super) const INTERNAL: (Oid, &str) = (Oid(12), "internal");
+pub(super) const C: (Oid, &str) = (Oid(13), "c");
 pub(super) const SQL: (Oid, &str) = (Oid(14), "sql");
 pub(super) const PLPGSQL: (Oid, &str) = (Oid(13_563), "plpgsql");
 
+/// Older tools recognise aggregates by this.
+const AGGREGATE_SOURCE: &str = "aggregate_dummy";
+
 impl<'a> Listed<'a> {
-    pub(super) fn of_built_in(function: &'static Descriptor) -> Self {
+    pub(crate) fn of_built_in(function: &'static Descriptor, schema: Oid) -> Self {
         let kind = match function.implementation {
             Implementation::Aggregate(_) => "a",
             Implementation::Window(_) => "w",
@@ -49,19 +53,28 @@ impl<'a> Listed<'a> {
         };
         Self {
             oid: Oid(function.id.0),
-            schema: PG_CATALOG,
+            schema,
             name: function.name,
             kind,
             language: INTERNAL,
             result: function.result,
             returns_set: function.returns_set(),
-            is_strict: function.is_strict && kind != "a",
+            // The engine passes NULLs to all window functions, and none to most aggregates.
+            is_strict: match kind {
+                "a" => false,
+                "w" => !function.args.is_empty(),
+                _ => function.is_strict,
+            },
             volatility: function.volatility,
             parallel: match function.volatility {
                 Volatility::Volatile => Parallel::Unsafe,
                 Volatility::Stable | Volatility::Immutable => Parallel::Safe,
             },
-            source: function.name,
+            source: if kind == "a" {
+                AGGREGATE_SOURCE
+            } else {
+                function.name
+            },
             built_in: Some(function),
             routine: None,
         }
@@ -87,7 +100,10 @@ impl<'a> Listed<'a> {
             is_strict: routine.is_strict,
             volatility: routine.volatility,
             parallel: routine.parallel,
-            source: &routine.body,
+            source: routine
+                .aggregate
+                .as_ref()
+                .map_or(routine.body.as_str(), |_| AGGREGATE_SOURCE),
             built_in: None,
             routine: Some(routine),
         }

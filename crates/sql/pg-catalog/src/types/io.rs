@@ -1,14 +1,16 @@
 //! The names of the functions that read and write the values of a type.
 //!
-//! Drivers choose their codecs by them. They are listed in `pg_proc`, but of them the registry has
-//! only the send functions.
+//! Drivers choose their codecs by them. All are listed in `pg_proc`, and the registry has those that
+//! need no modifier, no catalog and no message.
 
 use std::sync::LazyLock;
 
+use meridian_sql_binder::names_objects;
+use meridian_sql_functions::Call;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::function::{Descriptor, FunctionId};
-use meridian_sql_types::types::{BUILT_IN, Category, TypeKind, binary};
-use meridian_sql_types::{Datum, Oid, SqlError};
+use meridian_sql_types::types::{BUILT_IN, Category, TypeKind, binary, cast, text};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::has_modifier;
 
@@ -18,7 +20,8 @@ const FIRST_ID: u32 = 750;
 const GENERIC: usize = 5;
 
 /// For each type: its input, output, receive and send functions, with their arguments and results.
-type Signatures = Vec<(Oid, [(String, Vec<Oid>, Oid); 4])>;
+type Signatures = Vec<(Oid, [Signature; 4])>;
+type Signature = (String, Vec<Oid>, Oid);
 
 static BY_TYPE: LazyLock<Signatures> = LazyLock::new(|| {
     let built_in = BUILT_IN
@@ -58,36 +61,85 @@ static BY_TYPE: LazyLock<Signatures> = LazyLock::new(|| {
 });
 
 pub(crate) static IO_FUNCTIONS: LazyLock<Vec<Descriptor>> = LazyLock::new(|| {
-    let all = BY_TYPE
-        .iter()
-        .flat_map(|(_, functions)| functions)
-        .zip(FIRST_ID..);
-    all.map(|((name, args, result), id)| Descriptor {
-        id: FunctionId(id),
-        ..Descriptor::catalog(name, args, *result, |_, _| {
-            Err(SqlError::unsupported("calling the I/O function of a type"))
+    let all = BY_TYPE.iter().flat_map(|(ty, functions)| {
+        let described = |function| describe(*ty, function, uncallable);
+        functions.iter().map(described)
+    });
+    all.zip(FIRST_ID..)
+        .map(|(function, id)| Descriptor {
+            id: FunctionId(id),
+            ..function
         })
-    })
-    .collect()
+        .collect()
 });
 
-/// The send functions of the types that their values tell.
-pub(crate) fn send_functions() -> impl Iterator<Item = Descriptor> {
-    let is_told = |ty: Oid| {
-        let shares_values = ty.is_text() || ty.is_oid() || ty == Oid::CIDR || ty.extension().is_some();
-        let is_generic = matches!(ty.category(), Category::Pseudo | Category::Array);
-        matches!(ty, Oid::TEXT | Oid::OID) || !(shares_values || is_generic)
+fn describe(ty: Oid, (name, args, result): &'static Signature, call: Call) -> Descriptor {
+    let is_generic = matches!(ty.category(), Category::Pseudo) && !matches!(ty, Oid::CSTRING | Oid::VOID);
+    let is_immutable = match *result {
+        _ if is_generic => false,
+        Oid::CSTRING if *args != [Oid::CSTRING] => cast::is_immutable(ty, Oid::TEXT),
+        Oid::BYTEA if *args == [ty] => true,
+        _ => cast::is_immutable(Oid::TEXT, ty),
     };
-    let all = BY_TYPE.iter().filter(move |(ty, _)| is_told(*ty));
-    all.map(|(_, [.., (name, args, result)])| {
-        Descriptor::pure(name, args, *result, |_, args| {
-            let mut bytes = Vec::new();
-            for value in args {
-                binary::write(value, value.type_of().into(), &mut bytes)?;
-            }
+    let function = Descriptor::pure(name, args, *result, call);
+    if is_immutable { function } else { function.stable() }
+}
+
+fn uncallable(_: &Context, _: &[Datum]) -> SqlResult<Datum> {
+    Err(SqlError::unsupported("calling the I/O function of a type"))
+}
+
+/// The type of a value, which is `TYPE` unless that is 0.
+fn type_of<const TYPE: u32>(value: &Datum) -> Type {
+    Type::from(if TYPE == 0 { value.type_of() } else { Oid(TYPE) })
+}
+
+/// The output and send functions of a type.
+fn writers<const TYPE: u32>() -> [Call; 2] {
+    [
+        |context, args| {
+            let value = args.first().unwrap_or(&Datum::Null);
+            Ok(Datum::text(text::to_string(
+                value,
+                type_of::<TYPE>(value),
+                context,
+            )))
+        },
+        |_, args| {
+            let (value, mut bytes) = (args.first().unwrap_or(&Datum::Null), Vec::new());
+            binary::write(value, type_of::<TYPE>(value), &mut bytes)?;
             Ok(Datum::Bytea(bytes.into()))
-        })
-    })
+        },
+    ]
+}
+
+/// Those for the registry. The binder turns the call of an input function into a cast.
+pub(crate) fn callable_functions() -> Vec<Descriptor> {
+    let mut all = Vec::new();
+    for (position, (ty, [input, output, _, send])) in BY_TYPE.iter().enumerate() {
+        let is_pseudo = ty.category() == Category::Pseudo;
+        let [write_text, write_binary] = match *ty {
+            Oid::CHAR => writers::<{ Oid::CHAR.0 }>(),
+            Oid::CIDR => writers::<{ Oid::CIDR.0 }>(),
+            Oid::INT2VECTOR | Oid::OIDVECTOR => writers::<{ Oid::OIDVECTOR.0 }>(),
+            Oid::RECORD => writers::<0>(),
+            Oid::ANY | Oid::UNKNOWN => continue,
+            _ if is_pseudo && position >= GENERIC => continue,
+            _ => writers::<0>(),
+        };
+        if !is_pseudo && input.1 == [Oid::CSTRING] && *ty != Oid::PG_NODE_TREE {
+            all.push(describe(*ty, input, uncallable));
+        }
+        // The text of a `regclass` needs the catalog.
+        if !names_objects(*ty) {
+            all.push(describe(*ty, output, write_text));
+        }
+        // Extensions bring their own.
+        if ty.extension().is_none() {
+            all.push(describe(*ty, send, write_binary));
+        }
+    }
+    all
 }
 
 /// The oldest types have no underscore in these names.

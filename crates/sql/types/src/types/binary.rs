@@ -299,6 +299,8 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
             }
         }
         Datum::Range(value) => range::send(value, out)?,
+        // On its way to a client, a value of a type like `regclass` has its OID and its name.
+        Datum::Record(forms) if ty.oid.is_oid() => write(forms.first().unwrap_or(&Datum::Null), ty, out)?,
         Datum::Record(values) => {
             write_count(values.len(), out)?;
             for (position, value) in values.iter().enumerate() {

@@ -57,7 +57,12 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
             range::parse(text, oid, &|bound| parse(bound, subtype, context))?
         }
         oid if oid.is_oid() => parse_object(text, oid)?,
-        oid if oid.is_text() || matches!(oid, Oid::PG_NODE_TREE | Oid::REFCURSOR | Oid::ACLITEM) => {
+        oid if oid.is_text()
+            || matches!(
+                oid,
+                Oid::PG_NODE_TREE | Oid::REFCURSOR | Oid::ACLITEM | Oid::CSTRING
+            ) =>
+        {
             parse_string(text, ty)?
         }
         oid => match oid.element() {
@@ -212,6 +217,8 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
             }
         }
         Datum::Array(array) => array::write(array, context, out),
+        // On its way to a client, a value of a type like `regclass` has its OID and its name.
+        Datum::Record(forms) if ty.oid.is_oid() => out.extend(forms.last().and_then(Datum::as_text)),
         Datum::Record(values) => array::write_record(values, context, out),
         Datum::Range(value) => range::write(value, context, out),
     }

@@ -25,6 +25,8 @@ use crate::engine::Frame;
 const MAX_ROW: usize = 1 << 30;
 /// A larger buffer is freed once its row is read.
 const KEPT_BYTES: usize = 1 << 20;
+/// So much of a line or a value is shown with an error.
+const SHOWN_BYTES: usize = 100;
 
 /// A table whose bulk load has not begun yet.
 pub(super) struct CopyTable {
@@ -213,13 +215,34 @@ impl CopyIn {
         }
     }
 
+    /// Says in the context of an error at which line it was found, unless that says so already.
+    /// Loaders read the number there, and send the other lines again.
     fn at(&self, error: SqlError) -> SqlError {
-        let position = format!("COPY {}, line {}", self.table, self.line + 1);
-        let detail = error
-            .detail
-            .clone()
-            .map_or_else(|| position.clone(), |detail| format!("{detail} {position}"));
-        error.detail(detail)
+        let context = error.names.as_ref().and_then(|names| names.context.as_deref());
+        match context.is_some_and(|context| context.contains(&self.position())) {
+            true => error,
+            false => error.within(&self.position()),
+        }
+    }
+
+    fn position(&self) -> String {
+        format!("COPY {}, line {}", self.table, self.line + 1)
+    }
+
+    /// Adds the line, perhaps a column, and the beginning of their text to the context of an error.
+    #[cold]
+    fn in_data(&self, error: SqlError, column: Option<usize>, text: Option<&str>) -> SqlError {
+        let mut place = self.position();
+        place.extend(
+            column
+                .and_then(|at| self.names.get(at))
+                .map(|name| format!(", column {name}")),
+        );
+        if let Some(text) = text {
+            let (shown, rest) = text.split_at(text.floor_char_boundary(SHOWN_BYTES));
+            place += &format!(": \"{shown}{}\"", if rest.is_empty() { "" } else { "..." });
+        }
+        error.within(&place)
     }
 
     fn check_header(&self, line: &str) -> SqlResult<()> {
@@ -267,7 +290,11 @@ impl CopyIn {
         scratch.add(2 * line.len())?;
         fields::split(line, &self.format, fields)?;
         if fields.len() > self.types.len() {
-            return Err(malformed("extra data after last expected column"));
+            return Err(self.in_data(
+                malformed("extra data after last expected column"),
+                None,
+                Some(line),
+            ));
         }
         let cause = (fields.len() == 1 && self.types.len() > 1).then(|| fields::why_single(line.as_bytes()));
         fields::force(fields, &self.format);
@@ -277,13 +304,18 @@ impl CopyIn {
         };
         let mut row = self.empty_row();
         for (field, ty) in fields.drain(..).zip(&self.types) {
+            let column = row.len();
             row.push(match field {
                 None => Datum::Null,
-                Some(field) => self.frame.read_text(&field, *ty).map_err(explain)?,
+                Some(field) => (self.frame.read_text(&field, *ty))
+                    .map_err(|error| self.in_data(explain(error), Some(column), Some(&*field)))?,
             });
         }
         match self.names.get(row.len()) {
-            Some(name) => Err(explain(malformed(format!("missing data for column \"{name}\"")))),
+            Some(name) => {
+                let error = explain(malformed(format!("missing data for column \"{name}\"")));
+                Err(self.in_data(error, None, Some(line)))
+            }
             None => Ok(row),
         }
     }
@@ -311,7 +343,10 @@ impl CopyIn {
         }
         let mut fields = Vec::new();
         while !self.has_ended {
-            match self.binary_row(data, start, &mut fields)? {
+            match self
+                .binary_row(data, start, &mut fields)
+                .map_err(|error| self.at(error))?
+            {
                 Some((Some(row), next)) => {
                     self.line += 1;
                     self.rows.push(row);
@@ -322,7 +357,7 @@ impl CopyIn {
                     start = next;
                 }
                 None if is_last && start < data.len() => {
-                    return Err(malformed("unexpected EOF in COPY data"));
+                    return Err(self.at(malformed("unexpected EOF in COPY data")));
                 }
                 None => break,
             }
@@ -382,7 +417,8 @@ impl CopyIn {
         };
         let mut row = self.empty_row();
         for field in fields.drain(..).zip(&self.types) {
-            row.push(value(field)?);
+            let column = row.len();
+            row.push(value(field).map_err(|error| self.in_data(error, Some(column), None))?);
         }
         Ok(Some((Some(row), data.len() - rest.len())))
     }

@@ -125,7 +125,7 @@ impl EngineSession {
             let mut binder = frame.binder("");
             let shown = (0..)
                 .zip(columns)
-                .map(|(index, column)| binder.shown(Expr::column(index, column.ty)));
+                .map(|(index, column)| binder.sent(Expr::column(index, column.ty)));
             let shown = shown.collect::<SqlResult<Vec<_>>>()?;
             for row in &mut rows {
                 *row = eval_all(&shown, row, &frame.env)?;

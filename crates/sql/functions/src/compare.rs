@@ -77,7 +77,7 @@ macro_rules! comparisons {
     };
 }
 
-/// The comparisons of xid and aclitem, which have no order, and of hstore, which has other symbols for it.
+/// The comparisons of xid and aclitem, which have no order, and of hstore, which has other symbols.
 pub const UNORDERED: &[Operator] = &[
     comparisons!("=", XID, order, is_eq),
     comparisons!("<>", XID, order, is_ne),

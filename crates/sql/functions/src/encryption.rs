@@ -66,7 +66,7 @@ struct Raw {
 }
 
 impl Raw {
-    /// The arguments are the data, the key, perhaps a vector, and a type such as `aes-cbc/pad:pkcs`.
+    /// The arguments are the data, the key, perhaps a vector, and a type like `aes-cbc/pad:pkcs`.
     fn of(args: &[Datum]) -> SqlResult<Self> {
         let written = text(args, args.len().saturating_sub(1))?;
         let refused = |why| SqlError::invalid_value(format!("Cannot use \"{written:.100}\": {why}"));
@@ -83,10 +83,11 @@ impl Raw {
             ("bf" | "blowfish" | "des" | "3des" | "des3" | "cast5", _) => return Err(other_cipher(name)),
             _ => return Err(refused("No such cipher algorithm")),
         }
-        let (key, given) = (
-            bytea(args, 1)?,
-            bytea(args, 2).map_or(&[][..], |found| &found[..]),
-        );
+        let key = bytea(args, 1)?;
+        let given: &[u8] = match args.get(2) {
+            Some(Datum::Bytea(vector)) => vector,
+            _ => &[],
+        };
         let length = key.len().next_multiple_of(8).clamp(16, 32);
         Ok(Self {
             cipher: Aes::new(&filled::<32>(key)[..length])?,

@@ -63,6 +63,7 @@ pub(super) fn dependencies(catalog: &Catalog, scope: &Scope) -> Vec<(Address, Ad
         for class in operator_classes::all().filter(|class| class.extension == name) {
             owned.extend([(PG_OPCLASS, class.oid), (PG_OPFAMILY, class.family)]);
         }
+        owned.retain(|(_, oid)| scope.has(extension.oid) || scope.has(*oid));
         owned.sort_unstable();
         owned.dedup();
         let address = Target::Extension(extension.oid).address(catalog);

@@ -213,6 +213,10 @@ pub(super) fn members() -> &'static [Member] {
     &ALL
 }
 
+fn descriptors() -> impl Iterator<Item = &'static Descriptor> {
+    members().iter().map(|member| member.function)
+}
+
 /// Those that need no extension.
 pub fn all() -> impl Iterator<Item = &'static Descriptor> {
     let always = members().iter().filter(|member| member.is_always_there);
@@ -305,7 +309,7 @@ pub(super) fn implementation(routine: &Routine) -> Oid {
         routine.input_types(),
     );
     let exact = match function {
-        Some(Support::BuiltIn(name)) => all().find(|found| found.name == name && found.args == types),
+        Some(Support::BuiltIn(name)) => descriptors().find(|found| found.name == name && found.args == types),
         _ => None,
     };
     exact.map_or_else(|| support(function), |found| Oid(found.id.0))
@@ -313,7 +317,7 @@ pub(super) fn implementation(routine: &Routine) -> Oid {
 
 pub(super) fn support(function: Option<&Support>) -> Oid {
     match function {
-        Some(Support::BuiltIn(name)) => all()
+        Some(Support::BuiltIn(name)) => descriptors()
             .find(|found| found.name == name)
             .map_or(NO_OID, |found| Oid(found.id.0)),
         Some(Support::Routine(oid)) => *oid,

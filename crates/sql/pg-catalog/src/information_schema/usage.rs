@@ -123,7 +123,7 @@ fn specific_name(routine: &Object) -> String {
     format!("{}_{}", routine.name(), routine.oid())
 }
 
-/// Each use of an object by the definition or a constraint of another, once or once for each column.
+/// Each use of an object by the definition or a constraint of another, perhaps for each column.
 fn uses<'a>(env: &'a Env, scope: &Scope, is_user: Test, is_used: Test, by_column: bool) -> Vec<Use<'a>> {
     let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
     for user in scope.objects(&env.catalog).filter(|object| is_user(object)) {

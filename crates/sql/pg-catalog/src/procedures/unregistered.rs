@@ -1,5 +1,5 @@
-//! The functions that only `pg_proc` describes: the binder resolves their calls as casts or by rules
-//! of their own, or other catalogs only name them.
+//! The functions that only `pg_proc` describes: the binder resolves their calls as casts or by
+//! rules of their own, or other catalogs only name them.
 //!
 //! A line of `unregistered.txt` says how its functions behave, and then gives their signatures.
 

@@ -1,7 +1,7 @@
 //! The names of the functions that read and write the values of a type.
 //!
-//! Drivers choose their codecs by them. All are listed in `pg_proc`, and the registry has those that
-//! need no modifier, no catalog and no message.
+//! Drivers choose their codecs by them. All are listed in `pg_proc`, and the registry has those
+//! that need no modifier, no catalog and no message.
 
 use std::sync::LazyLock;
 
@@ -124,6 +124,8 @@ pub(crate) fn callable_functions() -> Vec<Descriptor> {
             Oid::INT2VECTOR | Oid::OIDVECTOR => writers::<{ Oid::OIDVECTOR.0 }>(),
             Oid::RECORD => writers::<0>(),
             Oid::ANY | Oid::UNKNOWN => continue,
+            // These would exist without their extension.
+            _ if ty.extension().is_some() => continue,
             _ if is_pseudo && position >= GENERIC => continue,
             _ => writers::<0>(),
         };
@@ -134,10 +136,7 @@ pub(crate) fn callable_functions() -> Vec<Descriptor> {
         if !names_objects(*ty) {
             all.push(describe(*ty, output, write_text));
         }
-        // Extensions bring their own.
-        if ty.extension().is_none() {
-            all.push(describe(*ty, send, write_binary));
-        }
+        all.push(describe(*ty, send, write_binary));
     }
     all
 }

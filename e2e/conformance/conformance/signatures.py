@@ -74,7 +74,6 @@ def functions(session: Session) -> dict[str, Entry]:
         " provolatile, proisstrict, pronargdefaults"
         " FROM pg_proc LEFT JOIN pg_aggregate ON aggfnoid::oid = oid"
         f" WHERE pronamespace {NOT_OURS}"
-        " AND pronamespace <> 'information_schema'::regnamespace"
     ):
         types = [names.get(oid, oid) for oid in inputs.split()]
         signature, result = f"{name}({','.join(types)})", names.get(result, result)
@@ -131,7 +130,7 @@ def types(session: Session) -> dict[str, Entry]:
     found = {}
     for name, kind, category, size in session.rows(
         "SELECT typname, typtype, typcategory, typlen FROM pg_type t"
-        f" WHERE typnamespace {NOT_OURS} AND typnamespace <> 'information_schema'::regnamespace"
+        f" WHERE typnamespace {NOT_OURS}"
         " AND typtype <> 'c' AND typelem NOT IN (SELECT oid FROM pg_type WHERE typtype = 'c')"
     ):
         if not internals.TYPES.fullmatch(name):

@@ -179,7 +179,7 @@ class Session(Connection):
     def __init__(self, url: str) -> None:
         super().__init__(url)
         self.url = url
-        self.send(startup(TimeZone="UTC", search_path="public, ext"))
+        self.send(startup(TimeZone="UTC", search_path="public, ext, information_schema"))
         if (greeting := self._answer()).sqlstate:
             raise ServerError(f"{url}: {greeting}")
 

@@ -115,9 +115,10 @@ impl Binder<'_> {
             "smallserial" | "serial2" if self.is_lenient() => Ok(Some(Oid::INT2)),
             "serial" | "serial4" if self.is_lenient() => Ok(Some(Oid::INT4)),
             "bigserial" | "serial8" if self.is_lenient() => Ok(Some(Oid::INT8)),
-            "cardinal_number" | "character_data" | "sql_identifier" | "time_stamp" | "yes_or_no"
-                if schema == Some(INFORMATION_SCHEMA) =>
-            {
+            // These domains have no constraints, and the views show them as their base types too.
+            "sql_identifier" if schema == Some(INFORMATION_SCHEMA) => Ok(Some(Oid::NAME)),
+            "character_data" if schema == Some(INFORMATION_SCHEMA) => Ok(Some(Oid::VARCHAR)),
+            "cardinal_number" | "time_stamp" | "yes_or_no" if schema == Some(INFORMATION_SCHEMA) => {
                 Err(SqlError::unsupported(format!("the domain {}", written.dotted())))
             }
             _ if self

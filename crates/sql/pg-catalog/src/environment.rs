@@ -7,7 +7,8 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::keywords;
-use meridian_sql_types::types::datetime::zone;
+use meridian_sql_types::types::datetime::abbreviations;
+use meridian_sql_types::types::datetime::zone::{self, Zone};
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -16,14 +17,26 @@ use crate::arguments::{is_true_at, oid_at, rows_of, text_at, text_or_null};
 use crate::declare::relation;
 use crate::{names, search_path};
 
-pub(super) static RELATIONS: &[Relation] = &[relation! {
-    PG_CATALOG.pg_timezone_names = 12126;
-    |env| for ((name, rules), now) in zone::all().zip(std::iter::repeat(env.context.transaction_time));
-    name: text = name,
-    abbrev: text = zone::abbreviation_at(&rules, now).as_str(),
-    utc_offset: interval = seconds(zone::offset_at(&rules, now).into()),
-    is_dst: bool = zone::is_summer_at(&rules, now),
-}];
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_timezone_names = 12126;
+        |env| for ((name, rules), now) in zone::all().zip(std::iter::repeat(env.context.transaction_time));
+        name: text = name,
+        abbrev: text = zone::abbreviation_at(&rules, now).as_str(),
+        utc_offset: interval = seconds(zone::offset_at(&rules, now).into()),
+        is_dst: bool = zone::is_summer_at(&rules, now),
+    },
+    relation! {
+        PG_CATALOG.pg_timezone_abbrevs = 12122;
+        |env| for (name, found) in abbreviations::all().filter_map(|name| Some((name, Zone::abbreviated(name)?)));
+        abbrev: text = name.to_ascii_uppercase(),
+        utc_offset: interval = seconds(found.offset_at(env.context.transaction_time).into()),
+        is_dst: bool = match &found {
+            Zone::Fixed(_) => abbreviations::is_summer(name),
+            Zone::Rules(rules) | Zone::Abbreviation(_, rules) => zone::is_summer_at(rules, env.context.transaction_time),
+        },
+    },
+];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("current_user", &[], Oid::NAME, user),
@@ -89,6 +102,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     }),
     Descriptor::catalog_set("pg_timezone_names", &[], RELATIONS[0].columns, |env, _| {
         (RELATIONS[0].rows)(env, &Scope::ALL).map(rows_of)
+    }),
+    Descriptor::catalog_set("pg_timezone_abbrevs", &[], RELATIONS[1].columns, |env, _| {
+        (RELATIONS[1].rows)(env, &Scope::ALL).map(rows_of)
     }),
     Descriptor::catalog_set(
         "pg_get_keywords",

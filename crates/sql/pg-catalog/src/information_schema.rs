@@ -2,6 +2,7 @@
 
 pub(super) mod columns;
 pub(super) mod constraints;
+pub(super) mod helpers;
 pub(super) mod privileges;
 pub(super) mod relations;
 pub(super) mod routines;

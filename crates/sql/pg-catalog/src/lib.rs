@@ -147,6 +147,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         triggers::FUNCTIONS,
         types::FUNCTIONS,
         information_schema::columns::FUNCTIONS,
+        information_schema::helpers::FUNCTIONS,
     ];
     topics
         .into_iter()

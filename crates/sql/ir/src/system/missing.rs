@@ -5,7 +5,7 @@ use meridian_sql_types::SqlError;
 const IN_PG_CATALOG: &str = "\
     pg_backend_memory_contexts pg_config pg_shmem_allocations \
     pg_stat_recovery_prefetch pg_stat_xact_all_tables pg_stat_xact_sys_tables \
-    pg_stat_xact_user_tables pg_statistic pg_timezone_abbrevs";
+    pg_stat_xact_user_tables pg_statistic";
 
 const IN_INFORMATION_SCHEMA: &str =
     "data_type_privileges sql_features sql_implementation_info sql_parts sql_sizing";

@@ -20,6 +20,21 @@ pub fn find(abbreviation: &str) -> Option<Meaning> {
         .map(|&(_, meaning)| meaning)
 }
 
+/// All abbreviations, in lower case.
+pub fn all() -> impl Iterator<Item = &'static str> {
+    ABBREVIATIONS.iter().map(|(name, _)| *name)
+}
+
+/// Whether an abbreviation with a fixed offset stands for daylight saving time.
+pub fn is_summer(abbreviation: &str) -> bool {
+    SUMMER.split(' ').any(|name| name == abbreviation)
+}
+
+const SUMMER: &str = "\
+    acdt acsst adt aedt aesst akdt almst awsst azost bdst brst bst cadt cdt cest cetdst chadt \
+    clst edt eest eetdst egst fjst fnst idt kdt kgst mdt mest mesz metdst msd must ndt nzdt pdt \
+    pkst pmdt pyst sadt ulast uyst uzst wadt wdt wetdst wgst yekst";
+
 /// Sorted by name.
 const ABBREVIATIONS: &[(&str, Meaning)] = &[
     ("acdt", Offset(37800)),

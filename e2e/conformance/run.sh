@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compares Meridian's functions, catalogs and protocol with those of PostgreSQL 15, and the differences
-# with gaps.txt: run.sh KV-CLI DIR [--shrink | --record | --explain PATTERN]
+# with gaps.txt: run.sh KV-CLI DIR [--shrink | --record] [--explain PATTERN]
 #
 # KV-CLI is the built program; DIR keeps what is installed for the next run. PG_BIN may name the
 # directory of PostgreSQL's programs. Otherwise they are installed with apt-get or micromamba.

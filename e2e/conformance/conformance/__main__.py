@@ -32,7 +32,7 @@ def main() -> int:
     action = parser.add_mutually_exclusive_group()
     action.add_argument("--shrink", action="store_true", help="remove closed gaps from the list")
     action.add_argument("--record", action="store_true", help="also add new gaps to the list")
-    action.add_argument("--explain", metavar="PATTERN", help="show both answers for these gaps")
+    parser.add_argument("--explain", metavar="PATTERN", help="show both answers for these gaps")
     options = parser.parse_args()
 
     servers = Servers(Session(options.postgres), Session(options.meridian))

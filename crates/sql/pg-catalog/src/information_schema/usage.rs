@@ -119,6 +119,12 @@ fn is_plain(object: &Object) -> bool {
     is_routine(object) && matches!(object, Object::Routine(routine) if routine.aggregate.is_none())
 }
 
+/// Whether a routine depends on a relation as the type of a parameter or of its result.
+fn is_in_signature(user: &Object, used: &Object, referenced: Target) -> bool {
+    let mut types = user.as_routine().into_iter().flat_map(|routine| routine.types());
+    matches!(referenced, Target::Object(_)) && types.any(|ty| Some(ty) == used.ty())
+}
+
 fn specific_name(routine: &Object) -> String {
     format!("{}_{}", routine.name(), routine.oid())
 }
@@ -139,6 +145,7 @@ fn uses<'a>(env: &'a Env, scope: &Scope, is_user: Test, is_used: Test, by_column
                 _ => continue,
             };
             if let Some(used) = env.catalog.object(oid).filter(|object| is_used(object))
+                && !is_in_signature(user, used, found.referenced)
                 && is_shown(env, oid, NONE)
                 && seen.insert((user.oid(), part, oid, id))
             {

@@ -129,7 +129,7 @@ pub(crate) fn callable_functions() -> Vec<Descriptor> {
             _ if is_pseudo && position >= GENERIC => continue,
             _ => writers::<0>(),
         };
-        if !is_pseudo && input.1 == [Oid::CSTRING] && *ty != Oid::PG_NODE_TREE {
+        if !is_pseudo && input.1 == [Oid::CSTRING] && !matches!(*ty, Oid::PG_NODE_TREE | Oid::ACLITEM) {
             all.push(describe(*ty, input, uncallable));
         }
         // The text of a `regclass` needs the catalog.

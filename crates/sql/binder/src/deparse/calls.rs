@@ -34,7 +34,10 @@ impl<'a> Deparser<'a> {
             return self.cast(operand, ty);
         }
         let mut texts = Vec::new();
-        for (ast::Argument { name, value }, ty) in arguments.iter().zip(self.argument_types(expr, &values)) {
+        let types = self
+            .declared_arguments(name)
+            .unwrap_or_else(|| self.argument_types(expr, &values));
+        for (ast::Argument { name, value }, ty) in arguments.iter().zip(types) {
             let variadic = when(*variadic && texts.len() + 1 == arguments.len(), "VARIADIC ");
             let name = name
                 .as_ref()
@@ -89,6 +92,21 @@ impl<'a> Deparser<'a> {
         };
         let fixed = function.args.strip_suffix(&[Oid::TEXT])?;
         (function.is_variadic && !self.is_stored()).then_some(fixed.len())
+    }
+
+    /// The parameters of a function that is bound as a cast or a comparison, which converts its
+    /// arguments further. With those conversions, the call could not be read again.
+    fn declared_arguments(&self, name: &ast::QualifiedName) -> Option<Vec<Option<Oid>>> {
+        let registry = &self.names.builtins.functions;
+        let [function] = registry.named(&name.name) else {
+            return None;
+        };
+        let is_converted = |symbol| registry.exact(symbol, function.args).is_none();
+        let is_replaced =
+            function.args == [Oid::CSTRING] || registry.symbol_of(function).is_some_and(is_converted);
+        let is_built_in = !self.mentions.objects.contains_key(&name.location.0);
+        (is_replaced && is_built_in && !self.is_stored())
+            .then(|| function.args.iter().copied().map(Some).collect())
     }
 
     fn argument_types(&self, expr: &ast::Expr, values: &[&ast::Expr]) -> Vec<Option<Oid>> {

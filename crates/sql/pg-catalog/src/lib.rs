@@ -26,12 +26,14 @@ mod environment;
 pub mod expressions;
 pub mod extensions;
 mod identifiers;
+mod identities;
 pub mod indexes;
 mod information_schema;
 mod inquiries;
 mod jobs;
 pub mod keys;
 mod large_objects;
+mod members;
 pub mod names;
 mod operators;
 mod partitions;
@@ -111,6 +113,7 @@ pub fn relations() -> impl Iterator<Item = &'static Relation> {
         information_schema::privileges::RELATIONS,
         information_schema::relations::RELATIONS,
         information_schema::routines::RELATIONS,
+        information_schema::usage::RELATIONS,
         information_schema::user_types::RELATIONS,
     ];
     topics.into_iter().flatten()
@@ -120,6 +123,7 @@ pub fn relations() -> impl Iterator<Item = &'static Relation> {
 pub fn functions() -> impl Iterator<Item = Descriptor> {
     let topics = [
         absent::FUNCTIONS,
+        access_methods::FUNCTIONS,
         acl::FUNCTIONS,
         built_in_acl::FUNCTIONS,
         attributes::FUNCTIONS,
@@ -131,6 +135,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         environment::FUNCTIONS,
         extensions::FUNCTIONS,
         identifiers::FUNCTIONS,
+        identities::FUNCTIONS,
         indexes::FUNCTIONS,
         partitions::FUNCTIONS,
         policies::FUNCTIONS,
@@ -146,13 +151,14 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         types::FUNCTIONS,
         version18::FUNCTIONS,
         information_schema::columns::FUNCTIONS,
+        information_schema::helpers::FUNCTIONS,
     ];
     topics
         .into_iter()
         .flatten()
         .copied()
         .chain(inquiries::functions())
-        .chain(types::send_functions())
+        .chain(types::callable_functions())
 }
 
 /// Registers the relations and functions of all layers. Only the first call runs `assemble`.

@@ -80,4 +80,5 @@ mod users;
 mod vectors;
 mod versions;
 mod waits;
+mod wire_forms;
 mod without_locks;

@@ -26,6 +26,8 @@ use crate::engine::Frame;
 const MAX_ROW: usize = 1 << 30;
 /// A larger buffer is freed once its row is read.
 const KEPT_BYTES: usize = 1 << 20;
+/// So much of a line or a value is shown with an error.
+const SHOWN_BYTES: usize = 100;
 
 /// A table whose bulk load has not begun yet.
 pub(super) struct CopyTable {
@@ -242,22 +244,47 @@ impl CopyIn {
         }
     }
 
-    /// Names the line that is being read.
+    /// Says in the context of an error at which line it was found, unless that says so already.
+    /// Loaders read the number there, and send the other lines again.
     fn at(&self, error: SqlError) -> SqlError {
-        self.at_line(error, self.line + 1)
+        let context = error.names.as_ref().and_then(|names| names.context.as_deref());
+        match context.is_some_and(|context| context.contains(&self.position())) {
+            true => error,
+            false => error.within(&self.position()),
+        }
     }
 
     /// Names the line of the row that the plan has refused. WHERE hides which one that is.
     fn at_refused_row(&self, error: SqlError) -> SqlError {
         let header = u64::from(self.format.header != Header::Absent);
         match self.frame.run.refused_row.lock().take() {
-            Some(at) if !self.has_filter => self.at_line(error, header + self.given + at as u64 + 1),
+            Some(at) if !self.has_filter => error.within(&self.position_of(header + self.given + at as u64 + 1)),
             _ => error,
         }
     }
 
-    fn at_line(&self, error: SqlError, line: u64) -> SqlError {
-        error.within(&format!("COPY {}, line {line}", self.table))
+    fn position(&self) -> String {
+        self.position_of(self.line + 1)
+    }
+
+    fn position_of(&self, line: u64) -> String {
+        format!("COPY {}, line {line}", self.table)
+    }
+
+    /// Adds the line, perhaps a column, and the beginning of their text to the context of an error.
+    #[cold]
+    fn in_data(&self, error: SqlError, column: Option<usize>, text: Option<&str>) -> SqlError {
+        let mut place = self.position();
+        place.extend(
+            column
+                .and_then(|at| self.names.get(at))
+                .map(|name| format!(", column {name}")),
+        );
+        if let Some(text) = text {
+            let (shown, rest) = text.split_at(text.floor_char_boundary(SHOWN_BYTES));
+            place += &format!(": \"{shown}{}\"", if rest.is_empty() { "" } else { "..." });
+        }
+        error.within(&place)
     }
 
     fn check_header(&self, line: &str) -> SqlResult<()> {
@@ -305,7 +332,11 @@ impl CopyIn {
         scratch.add(2 * line.len())?;
         fields::split(line, &self.format, fields)?;
         if fields.len() > self.types.len() {
-            return Err(malformed("extra data after last expected column"));
+            return Err(self.in_data(
+                malformed("extra data after last expected column"),
+                None,
+                Some(line),
+            ));
         }
         let cause = (fields.len() == 1 && self.types.len() > 1).then(|| fields::why_single(line.as_bytes()));
         fields::force(fields, &self.format);
@@ -322,13 +353,16 @@ impl CopyIn {
                     Err(error) if self.format.skipping.is_some() && Skipping::covers(&error) => {
                         return Ok(Read::Skipped(row.len()));
                     }
-                    Err(error) => return Err(explain(error)),
+                    Err(error) => return Err(self.in_data(explain(error), Some(row.len()), Some(&*field))),
                 },
             };
             row.push(value);
         }
         match self.names.get(row.len()) {
-            Some(name) => Err(explain(malformed(format!("missing data for column \"{name}\"")))),
+            Some(name) => {
+                let error = explain(malformed(format!("missing data for column \"{name}\"")));
+                Err(self.in_data(error, None, Some(line)))
+            }
             None => Ok(Read::Row(row)),
         }
     }
@@ -356,7 +390,10 @@ impl CopyIn {
         }
         let mut fields = Vec::new();
         while !self.has_ended {
-            match self.binary_row(data, start, &mut fields)? {
+            match self
+                .binary_row(data, start, &mut fields)
+                .map_err(|error| self.at(error))?
+            {
                 Some((Some(row), next)) => {
                     self.line += 1;
                     self.rows.push(row);
@@ -367,7 +404,7 @@ impl CopyIn {
                     start = next;
                 }
                 None if is_last && start < data.len() => {
-                    return Err(malformed("unexpected EOF in COPY data"));
+                    return Err(self.at(malformed("unexpected EOF in COPY data")));
                 }
                 None => break,
             }
@@ -427,7 +464,8 @@ impl CopyIn {
         };
         let mut row = self.empty_row();
         for field in fields.drain(..).zip(&self.types) {
-            row.push(value(field)?);
+            let column = row.len();
+            row.push(value(field).map_err(|error| self.in_data(error, Some(column), None))?);
         }
         Ok(Some((Some(row), data.len() - rest.len())))
     }

@@ -77,8 +77,8 @@ mod variables;
 mod versions;
 mod windows;
 mod with;
-mod xml;
 mod xmin;
+mod xml;
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -40,7 +40,8 @@ impl Ddl<'_> {
             self.run
                 .require_feature(Feature::FurtherTypes, "the extension ltree")?;
         } else if name == "vector" {
-            self.run.require_feature(Feature::Vectors, "the extension vector")?;
+            self.run
+                .require_feature(Feature::Vectors, "the extension vector")?;
         }
         for ty in BUILT_IN.iter().filter(|ty| ty.oid.extension() == Some(name)) {
             self.check_type_name(schema, ty.name)?;

@@ -89,8 +89,8 @@ pub mod text_search;
 mod trigrams;
 mod unaccent;
 mod unicode;
-pub mod xml;
 mod vectors;
+pub mod xml;
 
 mod conversions;
 pub mod datetime;

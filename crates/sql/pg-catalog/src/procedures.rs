@@ -224,7 +224,9 @@ pub fn all() -> impl Iterator<Item = &'static Descriptor> {
 
 /// Those that a database has.
 pub(super) fn built_in(env: &Env) -> impl Iterator<Item = Listed<'_>> {
-    let all = members().iter().filter(|member| member.function.is_listed_in(&env.catalog));
+    let all = members()
+        .iter()
+        .filter(|member| member.function.is_listed_in(&env.catalog));
     all.filter_map(|member| Some(Listed::of_built_in(member.function, member.schema(&env.catalog)?)))
 }
 

@@ -40,8 +40,8 @@ pub mod range;
 pub mod record;
 pub mod text;
 pub mod text_search;
-pub mod xml;
 pub mod vector;
+pub mod xml;
 
 pub use derived::{MAX_OBJECTS, MAX_RANGE_OBJECTS};
 pub use descriptor::{TypeDescriptor, TypeKind};

@@ -258,7 +258,9 @@ impl CopyIn {
     fn at_refused_row(&self, error: SqlError) -> SqlError {
         let header = u64::from(self.format.header != Header::Absent);
         match self.frame.run.refused_row.lock().take() {
-            Some(at) if !self.has_filter => error.within(&self.position_of(header + self.given + at as u64 + 1)),
+            Some(at) if !self.has_filter => {
+                error.within(&self.position_of(header + self.given + at as u64 + 1))
+            }
             _ => error,
         }
     }

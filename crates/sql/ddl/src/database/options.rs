@@ -147,6 +147,7 @@ pub fn new_database(
     let mut database = Database::new(&name.value, &owner);
     let is_given = |name: &str| options.0.get(name).is_some_and(|option| option.value.is_some());
     let (has_encoding, has_provider) = (is_given("encoding"), is_given("locale_provider"));
+    let has_version = is_given(meridian_sql_types::version::OPTION);
     database.properties = options.take_properties(context)?;
     if let Some(encoding) = options.take("encoding") {
         let number = encoding
@@ -193,6 +194,7 @@ pub fn new_database(
             name,
             has_encoding,
             has_provider,
+            has_version,
         });
     options.finish(&mut database)?;
     if TEMPLATES.contains(&name.value.as_str()) {

@@ -13,10 +13,12 @@ pub struct Template {
     pub(super) has_encoding: bool,
     /// Whether it has LOCALE_PROVIDER.
     pub(super) has_provider: bool,
+    /// Whether it names a version of PostgreSQL.
+    pub(super) has_version: bool,
 }
 
 impl Template {
-    /// Gives a new database the encoding and the locale of its source, if the user may copy that.
+    /// Gives a new database the encoding, locale and version of a source that the user may copy.
     /// Stored texts and indexes depend on them, so the statement must not ask for others.
     pub fn apply(&self, source: &Database, new: &mut Database, context: &Context) -> SqlResult<()> {
         if !source.properties.is_template && Protected::database(source).require_owner(context).is_err() {
@@ -24,7 +26,18 @@ impl Template {
             return Err(refusal(context, what).hint("Its owner can allow that with IS_TEMPLATE."));
         }
         let (given, own) = (&new.properties, &source.properties);
-        let provider = |of: &Properties| if of.icu_locale.is_some() { "icu" } else { "libc" };
+        let provider = |of: &Properties| match (&of.icu_locale, &of.builtin_locale) {
+            (Some(_), _) => "icu",
+            (None, Some(_)) => "builtin",
+            (None, None) => "libc",
+        };
+        let [asked, version] = [&*new, source].map(|of| of.postgres_version().major().to_string());
+        require_same("version", self.has_version.then_some(asked.as_str()), &version)?;
+        require_same(
+            "builtin locale",
+            given.builtin_locale.as_deref(),
+            own.builtin_locale.as_deref().unwrap_or_default(),
+        )?;
         let encoding = self.has_encoding.then(|| new.encoding().name());
         require_same("encoding", encoding, source.encoding().name())?;
         require_same(

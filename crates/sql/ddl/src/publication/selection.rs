@@ -9,6 +9,7 @@ use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_parser::ast::{self, Ident, PublishedTable};
 use meridian_sql_parser::parse_expression;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -63,6 +64,16 @@ impl Ddl<'_> {
             || value.any(&mut |node: &Expr| is_users(node.ty.oid))
         {
             return Err(invalid("User-defined types are not allowed."));
+        }
+        let mut collations = read
+            .iter()
+            .filter_map(|column| Collation::named(column.collation.as_deref()?));
+        if collations.any(|collation| !collation.is_built_in())
+            || dependencies
+                .iter()
+                .any(|(oid, _)| self.catalog.user_collation(*oid).is_some())
+        {
+            return Err(invalid("User-defined collations are not allowed."));
         }
         if value.volatility() != Volatility::Immutable
             || dependencies.iter().any(|(oid, _)| *oid != table.oid)

@@ -100,7 +100,7 @@ fn collate(value: &mut Datum, path: &[usize], collation: Collation) {
             let is_padded = record.is_padded(*position);
             if let Some(field) = record.values_mut().get_mut(*position) {
                 if is_padded {
-                    unpad(field, &[]);
+                    change_fields(field, &[], unpad);
                 }
                 with_stack(|| collate(field, rest, collation));
             }

@@ -196,7 +196,7 @@ impl Mutation {
                 ("SQL clients with locks and migrations", sql::locking)
             }
             Self::Rule(Rule::NewParent) => ("SQL clients, new foreign keys", sql::referring),
-            Self::Rule(Rule::PartitionBound | Rule::PartitionReference) => (
+            Self::Rule(Rule::PartitionBound | Rule::PartitionReference | Rule::PendingDetach) => (
                 "SQL clients, partitions that come and go, lost locks",
                 sql::partitioning,
             ),

@@ -411,6 +411,7 @@ impl Process {
             }
             if self.plan.works.contains(&Work::Shelves) {
                 all.push(shelves::race(self).boxed_local());
+                all.push(shelves::annex::run(self).boxed_local());
             }
             all.extend(self.plan.feature.map(|feature| feature.run(self).boxed_local()));
         }

@@ -8,6 +8,8 @@
 //!                    Σ shelf.books + Σ ledger.books = 0
 //! ```
 
+pub(super) mod annex;
+
 use std::time::Duration;
 
 use meridian_sql::SqlResult;
@@ -32,7 +34,7 @@ pub(super) const SETUP: &str = "
     CREATE TABLE shelf_0 PARTITION OF shelf FOR VALUES IN (0, 1);
     CREATE TABLE shelf_rest PARTITION OF shelf DEFAULT PARTITION BY RANGE (id);
     CREATE TABLE shelf_low PARTITION OF shelf_rest FOR VALUES FROM (0) TO (4);
-    CREATE TABLE shelf_far PARTITION OF shelf_rest FOR VALUES FROM (9) TO (MAXVALUE);
+    CREATE TABLE shelf_far PARTITION OF shelf_rest FOR VALUES FROM (9) TO (10);
     CREATE TABLE label (id bigint PRIMARY KEY, shelf int NOT NULL REFERENCES shelf ON UPDATE CASCADE);
     CREATE TABLE ledger (books int NOT NULL);";
 

@@ -311,6 +311,8 @@ pub enum Rule {
     PartitionBound,
     /// R36a: a foreign key that refers to a partitioned table also refers to its partitions.
     PartitionReference,
+    /// R36a: a writer of a referring table does not pass a pending detach.
+    PendingDetach,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
     /// R29a: no index takes an id whose entries are marked as garbage.
@@ -395,7 +397,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 175] = [
+    pub const ALL: [Self; 176] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -531,6 +533,7 @@ impl Rule {
         Self::UndoCommitted,
         Self::PartitionBound,
         Self::PartitionReference,
+        Self::PendingDetach,
         Self::FoldTime,
         Self::MarkedIndexId,
         Self::ReadHorizon,
@@ -711,6 +714,7 @@ impl Rule {
             Self::UndoCommitted => "undo-committed",
             Self::PartitionBound => "partition-bound",
             Self::PartitionReference => "partition-reference",
+            Self::PendingDetach => "pending-detach",
             Self::FoldTime => "fold-time",
             Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",

@@ -110,7 +110,7 @@ impl TransactionState {
             let Some(table) = before.table_stored_at(storage) else {
                 return Compatibility::Unchanged;
             };
-            if orphaning.contains(&storage) {
+            if orphaning.contains(&storage) && !is_broken(Rule::PendingDetach) {
                 return Compatibility::Incompatible;
             }
             let writes = (used.lock.mode == LockMode::RowExclusive).then(|| match table.is_partitioned() {

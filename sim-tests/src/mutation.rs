@@ -278,6 +278,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::PartitionBound => "R36a: a writer misses that its default partition has lost values",
         Rule::PartitionReference => "R36a: a partition gives up a row that a foreign key needs",
         Rule::PendingDetach => "R36a: a reference commits to a partition whose detach is pending",
+        Rule::CompleteDetach => "R36a: an older writer reaches a partition after its detach",
         Rule::StagedMarker => "SQL: a layer stays announced after a change of a row that it shares",
         Rule::MarkedIndexId => "R29a: an index takes an id that has the entries of a failed commit",
         Rule::FoldTime => "SQL: a write after the fold of its key is taken for the fold",

@@ -196,7 +196,9 @@ impl Mutation {
                 ("SQL clients with locks and migrations", sql::locking)
             }
             Self::Rule(Rule::NewParent) => ("SQL clients, new foreign keys", sql::referring),
-            Self::Rule(Rule::PartitionBound | Rule::PartitionReference | Rule::PendingDetach) => (
+            Self::Rule(
+                Rule::PartitionBound | Rule::PartitionReference | Rule::PendingDetach | Rule::CompleteDetach,
+            ) => (
                 "SQL clients, partitions that come and go, lost locks",
                 sql::partitioning,
             ),

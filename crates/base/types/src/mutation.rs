@@ -313,6 +313,8 @@ pub enum Rule {
     PartitionReference,
     /// R36a: a writer of a referring table does not pass a pending detach.
     PendingDetach,
+    /// R36a: the last step of a concurrent detach gives the leaves new revisions.
+    CompleteDetach,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
     /// R29a: no index takes an id whose entries are marked as garbage.
@@ -397,7 +399,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 176] = [
+    pub const ALL: [Self; 177] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -534,6 +536,7 @@ impl Rule {
         Self::PartitionBound,
         Self::PartitionReference,
         Self::PendingDetach,
+        Self::CompleteDetach,
         Self::FoldTime,
         Self::MarkedIndexId,
         Self::ReadHorizon,
@@ -715,6 +718,7 @@ impl Rule {
             Self::PartitionBound => "partition-bound",
             Self::PartitionReference => "partition-reference",
             Self::PendingDetach => "pending-detach",
+            Self::CompleteDetach => "complete-detach",
             Self::FoldTime => "fold-time",
             Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",

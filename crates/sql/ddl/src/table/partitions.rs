@@ -289,6 +289,7 @@ impl Ddl<'_> {
         self.check_detachable(parent, &old, mode)?;
         self.refuse_pending_checks(&old, "ALTER TABLE")?;
         match old.pending_detach {
+            Some(_) if is_broken(Rule::CompleteDetach) => {}
             Some(_) => self.stop_older_writers(&old).await?,
             None => self.begin_detach(parent.oid, &old, mode).await?,
         }

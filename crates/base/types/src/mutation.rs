@@ -311,6 +311,10 @@ pub enum Rule {
     PartitionBound,
     /// R36a: a foreign key that refers to a partitioned table also refers to its partitions.
     PartitionReference,
+    /// R36a: a writer of a referring table does not pass a pending detach.
+    PendingDetach,
+    /// R36a: the last step of a concurrent detach gives the leaves new revisions.
+    CompleteDetach,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
     /// R29a: no index takes an id whose entries are marked as garbage.
@@ -395,7 +399,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 175] = [
+    pub const ALL: [Self; 177] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -531,6 +535,8 @@ impl Rule {
         Self::UndoCommitted,
         Self::PartitionBound,
         Self::PartitionReference,
+        Self::PendingDetach,
+        Self::CompleteDetach,
         Self::FoldTime,
         Self::MarkedIndexId,
         Self::ReadHorizon,
@@ -711,6 +717,8 @@ impl Rule {
             Self::UndoCommitted => "undo-committed",
             Self::PartitionBound => "partition-bound",
             Self::PartitionReference => "partition-reference",
+            Self::PendingDetach => "pending-detach",
+            Self::CompleteDetach => "complete-detach",
             Self::FoldTime => "fold-time",
             Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",

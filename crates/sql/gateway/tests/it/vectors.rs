@@ -1,9 +1,13 @@
 //! Vector indexes: their plans, their recall, and that they keep every row however it was written.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{join, join_all};
 use meridian_sql::engine::{Engine, Options};
+use meridian_sql::types::binary;
+use meridian_sql::types::vector::{elements, rounded};
+use meridian_sql::{Datum, Oid};
 use tokio_postgres::Client;
 
 use super::server::{Server, code, rows};
@@ -47,17 +51,23 @@ fn nearest(id: u64, condition: &str, limit: u64) -> String {
     format!("SELECT id FROM t WHERE {condition} ORDER BY v <-> {query}, id LIMIT {limit}")
 }
 
+/// How many entries and rows have been read through the index.
+async fn reads(client: &Client) -> [u64; 2] {
+    let counts = "SELECT idx_tup_read FROM pg_stat_user_indexes WHERE indexrelname = 't_v';
+        SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 't'";
+    let counts = rows(client, counts).await;
+    [0, 1].map(|at| counts[at].parse().unwrap())
+}
+
 /// How many entries a query reads.
 async fn entries_read(client: &Client) -> u64 {
-    let count = "SELECT idx_tup_read FROM pg_stat_user_indexes WHERE indexrelname = 't_v'";
-    let counted = async || rows(client, count).await.concat().parse::<u64>().unwrap();
-    let before = counted().await;
+    let [before, _] = reads(client).await;
     rows(
         client,
         &format!("SET enable_seqscan = off; {}", nearest(7, "true", 5)),
     )
     .await;
-    counted().await - before
+    reads(client).await[0] - before
 }
 
 async fn run_jobs(engine: &Arc<Engine>) {
@@ -129,6 +139,110 @@ async fn an_index_that_has_grown_is_trained_beside_its_writers() {
         check(&client, &nearest(id, "true", 10)).await;
     }
     server.verify().await;
+}
+
+#[tokio::test]
+async fn a_rebuild_that_waits_for_a_writer_holds_up_no_other() {
+    let (server, engine) = Server::with_engine(Options::default()).await;
+    let (client, open) = (server.connect().await, server.connect().await);
+    let schema = "CREATE EXTENSION vector; CREATE TABLE a (v vector(1)); CREATE TABLE b (v vector(1));
+        CREATE INDEX ON a USING ivfflat (v); CREATE INDEX ON b USING ivfflat (v)";
+    rows(&client, schema).await;
+    rows(&open, "SET meridian.read_committed = on").await;
+    rows(&open, "BEGIN; INSERT INTO a VALUES ('[0]')").await;
+    let rebuilt = "SELECT tablename FROM pg_indexes WHERE indexname LIKE '%ccnew' ORDER BY 1";
+    let grow = async |table: &str| {
+        let insert = format!("INSERT INTO {table} SELECT ARRAY[i] FROM generate_series(1, 1200) i");
+        rows(&client, &insert).await;
+        engine.refresh_statistics().await.unwrap();
+        assert_eq!(rows(&client, rebuilt).await.last().unwrap(), table);
+    };
+    grow("a").await;
+    let others = async {
+        grow("b").await;
+        while rows(&client, rebuilt).await != ["a"] {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        rows(&open, "COMMIT").await;
+    };
+    let both = tokio::time::timeout(Duration::from_secs(60), join(engine.continue_building(), others));
+    both.await.unwrap().0.unwrap();
+    assert_eq!(rows(&client, rebuilt).await, [""; 0]);
+    server.verify().await;
+}
+
+/// Wrong lists or codes would lose near rows, or have to read far more.
+#[tokio::test]
+async fn a_search_reads_little_and_finds_the_nearest_rows() {
+    const ROWS: u64 = 2_400;
+    const QUERIES: u64 = 10;
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, &format!("{TABLE}; {}", insert(0..ROWS))).await;
+    for (method, class, operator, thorough) in [
+        ("hnsw", "ip", "<#>", "hnsw.ef_search = 100"),
+        ("ivfflat", "cosine", "<=>", "ivfflat.probes = 100"),
+        ("hnsw", "l2", "<->", "hnsw.ef_search = 100"),
+    ] {
+        let create = format!("CREATE INDEX t_v ON t USING {method} (v vector_{class}_ops)");
+        rows(&client, &format!("{create}; SET enable_seqscan = off")).await;
+        let query = |id, term| {
+            let query = vector(ROWS + id);
+            format!("SELECT id FROM t ORDER BY (v {operator} {query}) {term} LIMIT 10")
+        };
+        let (mut found, mut entries, mut fetched) = (0, 0, 0);
+        for id in 0..QUERIES {
+            let exact = rows(&client, &query(id, "+ 0")).await;
+            let before = reads(&client).await;
+            let near = rows(&client, &query(id, "")).await;
+            let after = reads(&client).await;
+            found += near.iter().filter(|id| exact.contains(id)).count() as u64;
+            entries += after[0] - before[0];
+            fetched += after[1] - before[1];
+        }
+        assert!(found >= 95 * QUERIES / 10, "{class}: {found}");
+        assert!(entries < QUERIES * ROWS * 2 / 3, "{class}: {entries}");
+        assert!((10..50).contains(&(fetched / QUERIES)), "{class}: {fetched}");
+        let [before, _] = reads(&client).await;
+        rows(&client, &format!("SET {thorough}; {}", query(0, ""))).await;
+        assert_eq!(reads(&client).await[0] - before, ROWS, "{thorough}");
+        rows(&client, "RESET ALL; DROP INDEX t_v").await;
+    }
+}
+
+#[test]
+fn every_half_is_kept_and_other_numbers_round_to_the_nearest() {
+    // By the definition of IEEE 754. The infinite half counts as 65,536.
+    let magnitude = |bits: u16| match (bits >> 10, f32::from(bits & 0x3ff)) {
+        (0, fraction) => fraction / 16_777_216.0,
+        (exponent, fraction) => (1_024.0 + fraction) * (1_u32 << exponent) as f32 / 33_554_432.0,
+    };
+    for half in 0..=u16::MAX {
+        let (bits, sign) = (half & 0x7fff, if half >> 15 == 0 { 1.0 } else { -1.0 });
+        let sent = [[0, 1], [0, 0], half.to_be_bytes()].concat();
+        let received = binary::parse(&sent, Oid::HALFVEC.into());
+        assert_eq!(received.is_ok(), bits < 0x7c00, "{half:x}");
+        let Ok(value @ Datum::Opaque(_, stored)) = &received else {
+            continue;
+        };
+        let (own, next) = (magnitude(bits), magnitude(bits + 1));
+        let element = elements(Oid::HALFVEC, stored)[0];
+        assert_eq!(element.to_bits(), own.copysign(sign).to_bits(), "{half:x}");
+        let mut returned = Vec::new();
+        binary::write(value, Oid::HALFVEC.into(), &mut returned).unwrap();
+        assert_eq!(returned, sent);
+        let middle = own.midpoint(next);
+        let next = if next > 65_504.0 { f32::INFINITY } else { next };
+        let even = if bits % 2 == 0 { own } else { next };
+        for (number, nearest) in [
+            (middle.next_down(), own),
+            (middle, even),
+            (middle.next_up(), next),
+        ] {
+            let found = rounded(Oid::HALFVEC, number.copysign(sign));
+            assert_eq!(found.to_bits(), nearest.copysign(sign).to_bits(), "{number}");
+        }
+    }
 }
 
 #[tokio::test]

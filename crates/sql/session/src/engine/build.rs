@@ -48,16 +48,18 @@ mod retraining;
 mod statement;
 mod step;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::OnceLock;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, select};
+use futures::future::{BoxFuture, Either, select};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
 use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::records::try_commit;
-use meridian_sql_ir::store::Begin;
+use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_monitor::announcements::Announcement;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
@@ -79,6 +81,10 @@ const ATTEMPTS: usize = 30;
 const PAUSE_MS: u64 = 1_000;
 /// How long jobs are shown after their end: half an hour.
 const SHOWN_MICROS: i64 = 1_800_000_000;
+
+/// The builders of the job `indexes` work one at a time, which bounds their memory. One that waits
+/// for older transactions gives up its turn, because these may stay open for hours.
+type Turn = futures::lock::Mutex<()>;
 
 /// Adapts the batch size of a step: smaller after conflicts, and larger again without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +131,8 @@ impl Pace {
 impl Engine {
     /// Builds an index until it is complete. `waiter`: the session of its statement, if it has one.
     /// Only a statement waits while another builder has the job.
-    async fn build(&self, index: Oid, waiter: Option<&Waiter<'_>>) -> SqlResult<()> {
+    async fn build(&self, index: Oid, waiter: Option<&Waiter<'_>>, turn: &Turn) -> SqlResult<()> {
+        let mut own_turn = turn.lock().await;
         let background = waiter.is_none().then_some(&self.jobs.indexes);
         let concurrent = waiter.filter(|waiter| waiter.is_concurrent);
         let runner = OnceLock::new();
@@ -174,7 +181,9 @@ impl Engine {
                     if let Some(runner) = runner.get() {
                         runner.note_waiting();
                     }
+                    drop(own_turn);
                     Box::pin(self.await_older(waiter, stage, storage)).await?;
+                    own_turn = turn.lock().await;
                     work.awaited = Some(stage);
                 }
                 Ok(Step::Started | Step::Swapped) => work.obstacle = None,
@@ -255,13 +264,10 @@ impl Engine {
             let now = (self.clock)();
             let is_old =
                 |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;
-            let mut vacant = Vec::new();
+            let vacant = self.vacant(&*open.txn, &jobs).await?;
             for job in &jobs {
                 if job.state == JobState::Running {
                     self.jobs.indexes.wake();
-                    if is_vacant(&*open.txn, job, now).await? {
-                        vacant.push(job.index);
-                    }
                 } else {
                     self.jobs
                         .indexes
@@ -278,17 +284,55 @@ impl Engine {
                 }
                 try_commit(&*open.txn).await.map(drop)
             };
-            let mut result = forgotten.await;
-            for index in vacant {
-                result = result.and(self.take_over(index).await);
-            }
-            result
+            forgotten.await.and(self.take_over_all(vacant).await)
         })
     }
 
+    /// The indexes of the running jobs that have no builder.
+    async fn vacant(&self, txn: &dyn Transaction, jobs: &[Job]) -> SqlResult<Vec<Oid>> {
+        let mut vacant = Vec::new();
+        for job in jobs {
+            if job.state == JobState::Running && is_vacant(txn, job, (self.clock)()).await? {
+                vacant.push(job.index);
+            }
+        }
+        Ok(vacant)
+    }
+
+    /// The same after a pause, and when no builder is at work.
+    async fn later_vacant(&self, turn: &Turn) -> SqlResult<Vec<Oid>> {
+        self.store.sleep(PAUSE_MS).await;
+        let _turn = turn.lock().await;
+        let open = self.open(Begin::only_reading()).await?;
+        self.vacant(&*open.txn, &Job::load_all(&*open.txn).await?).await
+    }
+
+    /// Continues these jobs, and those that become vacant while they wait.
+    async fn take_over_all(&self, mut vacant: Vec<Oid>) -> SqlResult<()> {
+        let turn = &Turn::new(());
+        let (mut builds, mut taken, mut result) = (FuturesUnordered::new(), BTreeSet::new(), Ok(()));
+        loop {
+            for index in std::mem::take(&mut vacant) {
+                if taken.insert(index) {
+                    builds.push(async move { (index, self.take_over(index, turn).await) }.boxed());
+                }
+            }
+            match select(builds.next(), self.later_vacant(turn).boxed()).await {
+                Either::Left((None, _)) => return result,
+                Either::Left((Some((index, built)), _)) => {
+                    taken.remove(&index);
+                    result = result.and(built);
+                }
+                Either::Right((found, _)) => {
+                    vacant = logged(found, "look for further index builds").unwrap_or_default();
+                }
+            }
+        }
+    }
+
     /// Continues a job. An error about the rows ends it and is kept in it, so that is no failure.
-    async fn take_over(&self, index: Oid) -> SqlResult<()> {
-        let Err(error) = self.build(index, None).await else {
+    async fn take_over(&self, index: Oid, turn: &Turn) -> SqlResult<()> {
+        let Err(error) = self.build(index, None, turn).await else {
             return Ok(());
         };
         match self.job(index).await? {

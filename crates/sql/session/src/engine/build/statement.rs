@@ -14,6 +14,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::super::client::EngineSession;
+use super::Turn;
 use super::locks::Waiter;
 use super::step::Ending;
 use crate::engine::conflict_queue::has_ended_wait;
@@ -114,7 +115,8 @@ impl EngineSession {
             context: &self.context,
             is_concurrent,
         };
-        self.engine.build(index, Some(&waiter)).await
+        // A statement takes no turns with other builders.
+        self.engine.build(index, Some(&waiter), &Turn::new(())).await
     }
 
     /// Removes the indexes of a statement that was cancelled.

@@ -184,7 +184,7 @@ def compare(args: argparse.Namespace, programs: Path, folder: Path) -> tuple[Res
         theirs = measure(server, args.metric, queries, exact)
     server = Server("Meridian", programs / "psql", args.port + 1)
     command = [str(args.kv_cli.resolve()), "dev", "--data", str(folder / "meridian"), "--no-shell"]
-    command += ["--postgres", f"127.0.0.1:{server.port}"]
+    command += ["--no-console", "--postgres", f"127.0.0.1:{server.port}"]
     with running(server, command, folder / "meridian.log", None):
         load(server, rows, args.dimensions)
         return measure(server, args.metric, queries, exact), theirs

@@ -114,7 +114,7 @@ fn of_object(object: &Object) -> impl Iterator<Item = Constraint<'_>> {
         Some(Constraint {
             table: &NO_TABLE,
             oid: found.oid,
-            name: &found.name,
+            name: found.name.as_str().into(),
             source: Source::DomainNotNull(domain),
         })
     });

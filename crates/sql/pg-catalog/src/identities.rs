@@ -266,6 +266,17 @@ fn of_target(env: &Env, target: Target) -> Option<Identity> {
         }
         Target::Trigger(holder, oid) => part(&triggers::find(&env.catalog, oid)?.1.name, holder),
         Target::Policy(holder, oid) => part(&policies::find(&env.catalog, oid)?.1.name, holder),
+        Target::Published(table, member) => {
+            let (publication, ..) = env
+                .catalog
+                .selections_of(table)
+                .find(|(_, own, _)| *own == member)?;
+            let table = of_relation(env, table)?.text?;
+            Some(Identity::of(format!(
+                "{table} in publication {}",
+                publication.name
+            )))
+        }
         Target::Query(view) => part("_RETURN", view),
         Target::Extension(oid) => Some(Identity::global(
             env,

@@ -272,11 +272,6 @@ fn visibility_in(env: &Env, schema: Option<Oid>) -> Datum {
     schema.map_or(Datum::Null, |schema| Datum::Bool(is_searched(env, schema)))
 }
 
-/// For kinds of objects that exist only in `pg_catalog`, so that nothing can hide them.
-fn visibility(exists: bool) -> Datum {
-    if exists { Datum::Bool(true) } else { Datum::Null }
-}
-
 fn volatility(volatility: Volatility) -> &'static str {
     match volatility {
         Volatility::Immutable => "i",

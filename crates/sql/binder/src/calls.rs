@@ -267,6 +267,7 @@ impl Binder<'_> {
         ) {
             self.require_function(function)?;
         }
+        self.require_known_function(function)?;
         match (function.implementation, clauses.over) {
             (Implementation::Aggregate(_), _) => self.aggregate_call(resolved, clauses, location),
             (Implementation::Window(_), Some(over)) => self.window_call(resolved, clauses, over, location),

@@ -21,10 +21,13 @@ pub(crate) mod styles;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use meridian_sql_functions::extensions;
 use meridian_sql_ir::catalog::{
     Catalog, DEFINITION_MARK, PG_CATALOG, PUBLIC, Routine, Table, View, is_legacy_definition,
 };
 use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{Query, QueryColumn};
 use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
 use meridian_sql_types::types::cast::CastContext;
@@ -53,6 +56,8 @@ pub(crate) struct State {
     has_older_nodes: bool,
     /// Present while a definition is resolved.
     pub(crate) mentions: Option<Box<Mutex<Mentions>>>,
+    /// Whether nodes without [`Feature::FurtherTypes`] may have to bind it.
+    lacks_further_types: bool,
     /// While a view is defined: the columns of the views that have been expanded for it.
     pub(crate) view_columns: Option<BTreeMap<Oid, Vec<QueryColumn>>>,
 }
@@ -206,6 +211,42 @@ impl<'a> Binder<'a> {
     pub fn with_older_nodes(mut self, has_older_nodes: bool) -> Self {
         self.definitions.has_older_nodes = has_older_nodes;
         self
+    }
+
+    /// The same binder for a cluster that has or lacks [`Feature::FurtherTypes`].
+    pub fn with_further_types(mut self, is_enabled: bool) -> Self {
+        self.definitions.lacks_further_types = !is_enabled;
+        self
+    }
+
+    fn defines_without_further_types(&self) -> bool {
+        self.definitions.lacks_further_types && self.definitions.mentions.is_some() && !self.is_stored()
+    }
+
+    /// Refuses a value in a new definition if some node may not know its type.
+    pub(crate) fn require_known_type(&self, ty: Oid) -> SqlResult<()> {
+        if self.defines_without_further_types()
+            && matches!(ty.element().unwrap_or(ty), Oid::XML | Oid::MACADDR8)
+        {
+            let what = format!("the type {} in a definition", self.type_name(ty));
+            return Err(Feature::FurtherTypes.refusal(&what));
+        }
+        Ok(())
+    }
+
+    /// Refuses a call in a new definition if some node may not know its function.
+    pub(crate) fn require_known_function(&self, function: &Descriptor) -> SqlResult<()> {
+        if !self.defines_without_further_types() {
+            return Ok(());
+        }
+        let name = function.name;
+        if name.starts_with("xml") || matches!(extensions::of_function(name), Some(("fuzzystrmatch", _))) {
+            return Err(Feature::FurtherTypes.refusal(&format!("the function {name} in a definition")));
+        }
+        function
+            .args
+            .iter()
+            .try_for_each(|ty| self.require_known_type(*ty))
     }
 
     /// Whether a new definition is bound that has to stay within the limits of such nodes.

@@ -89,6 +89,7 @@ impl Binder<'_> {
             bound.ty = self.catalog.base_type(bound.ty);
         }
         self.check_collations(&bound)?;
+        self.require_known_type(bound.ty.oid)?;
         self.mention_expression(expr, &mut bound);
         Ok(bound)
     }

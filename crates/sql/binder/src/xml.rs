@@ -120,6 +120,7 @@ impl Binder<'_> {
     }
 
     pub(crate) fn xml_argument(&mut self, written: &ast::Expr, ty: Oid, construct: &str) -> SqlResult<Expr> {
+        self.require_known_type(ty)?;
         let value = self.expr(written)?;
         self.argument_of(value, ty, construct)
             .map_err(|error| self.at(error, written.start()))

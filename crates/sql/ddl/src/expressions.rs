@@ -24,6 +24,7 @@ impl Ddl<'_> {
     pub(crate) fn definer(&self) -> Binder<'_> {
         let has_older_nodes = !Feature::WiderLimits.is_enabled(&*self.run.txn);
         self.binder()
+            .with_further_types(Feature::FurtherTypes.is_enabled(&*self.run.txn))
             .checking(Checks::Names)
             .with_older_nodes(has_older_nodes)
     }

@@ -54,7 +54,15 @@ async fn they_are_stored_only_with_the_cluster_version() {
         "CREATE TABLE m (a macaddr8[])",
         "CREATE DOMAIN d AS xml",
         "CREATE VIEW v AS SELECT xmlcomment('a')",
+        "CREATE INDEX ON t (soundex(a))",
+        "ALTER TABLE t ADD CHECK (xml_is_well_formed_content(a))",
+        "ALTER TABLE t ADD b text DEFAULT '010203040506'::macaddr8::text",
+        "CREATE VIEW tested AS SELECT xpath_exists('/a', '<a/>')",
+        "CREATE VIEW parsed AS SELECT n FROM xmltable('/a' PASSING '<a/>' COLUMNS n int)",
+        "CREATE POLICY p ON t USING (levenshtein(a, 'a') < 2)",
     ];
+    let allowed = "CREATE EXTENSION fuzzystrmatch; CREATE TABLE t (a text); SELECT soundex('a'), 'a'::xml";
+    rows(&cluster, allowed).await;
     for statement in statements {
         assert_eq!(error_code(&cluster, statement).await, "0A000", "{statement}");
     }

@@ -56,14 +56,33 @@ static SOUNDS: LazyLock<BTreeMap<&str, &[Sound]>> = LazyLock::new(|| {
         .collect()
 });
 
-/// One way to pronounce the beginning of a name.
-#[derive(Default, PartialEq, Eq)]
-struct Reading {
-    code: String,
-    /// The last digit of the last sound, which the next sound does not repeat.
-    last: Option<char>,
-    /// Whether the last sound was coded as one before a vowel; `None` at the start.
-    is_before_vowel: Option<bool>,
+/// What the pronunciations that have reached a code end with, and what they expect next.
+#[derive(Clone, Copy, Default)]
+struct Endings {
+    has_digit: bool,
+    has_silence: bool,
+    expects_vowel: bool,
+    expects_consonant: bool,
+}
+
+/// The last sound that came by a code.
+#[derive(Default)]
+struct Visit {
+    position: usize,
+    /// Those of the visit before.
+    earlier: Endings,
+    endings: Endings,
+}
+
+/// The ways to pronounce the beginning of a name. As in PostgreSQL, those with the same code are
+/// merged, which decides the order of the codes and loses a few of them.
+#[derive(Default)]
+struct Readings {
+    /// The number of the current sound.
+    position: usize,
+    visits: BTreeMap<String, Visit>,
+    open: Vec<String>,
+    complete: Vec<String>,
 }
 
 fn is_vowel(sound: &Sound) -> bool {
@@ -101,21 +120,50 @@ fn take_sounds(letters: &mut &str) -> Option<&'static [Sound]> {
     Some(sounds)
 }
 
-impl Reading {
-    fn followed_by(&self, sound: &Sound, is_before_vowel: bool) -> Self {
-        let digits = match (self.is_before_vowel, is_before_vowel) {
-            (None, _) => sound[0],
-            (Some(_), true) => sound[1],
-            (Some(_), false) => sound[2],
-        };
-        let new = self
-            .last
-            .and_then(|last| digits.strip_prefix(last))
-            .unwrap_or(digits);
-        Self {
-            code: format!("{}{new}", self.code),
-            last: digits.chars().next_back(),
-            is_before_vowel: Some(is_before_vowel),
+impl Readings {
+    fn visit(&mut self, code: &str) -> &mut Visit {
+        tick(256 + self.open.len() + self.complete.len());
+        let visit = self.visits.entry(code.to_owned()).or_default();
+        if visit.position < self.position {
+            visit.earlier = std::mem::take(&mut visit.endings);
+            visit.position = self.position;
+        }
+        visit
+    }
+
+    /// Continues a code with the digits of a sound, of which it already has `taken`.
+    fn extend(&mut self, code: &str, sound: &Sound, is_before_vowel: bool, mut taken: usize) {
+        let earlier = self.visit(code).earlier;
+        if earlier.expects_vowel != earlier.expects_consonant && earlier.expects_vowel != is_vowel(sound) {
+            return;
+        }
+        let is_start = self.position == 0;
+        let digits = sound[if is_start {
+            0
+        } else {
+            2 - usize::from(is_before_vowel)
+        }];
+        let digit = digits.get(taken..=taken);
+        let is_repeated = taken == 0 && earlier.has_digit && digit.is_some_and(|digit| code.ends_with(digit));
+        let same = (digit.is_none() || is_repeated).then(|| code.to_owned());
+        let new = digit.filter(|_| !is_repeated || earlier.has_silence);
+        let mut longer = new.map(|digit| format!("{code}{digit}"));
+        if let Some(complete) = longer.take_if(|longer| longer.len() == CODE_LENGTH) {
+            add(&mut self.complete, complete);
+        }
+        for code in same.into_iter().chain(longer) {
+            let endings = &mut self.visit(&code).endings;
+            endings.has_digit |= digit.is_some();
+            endings.has_silence |= digit.is_none();
+            endings.expects_vowel |= !is_start && is_before_vowel;
+            endings.expects_consonant |= !is_start && !is_before_vowel;
+            // PostgreSQL gives the second digit of a sound only to the first of two codes.
+            taken += 1;
+            if taken < digits.len() {
+                self.extend(&code, sound, is_before_vowel, taken);
+            } else {
+                add(&mut self.open, code);
+            }
         }
     }
 }
@@ -125,28 +173,22 @@ pub(super) fn codes(name: &str) -> Option<Vec<String>> {
     let letters = String::from_iter(name.chars().paced().filter_map(letter));
     let mut rest = letters.as_str();
     let mut current = Some(take_sounds(&mut rest)?);
-    let (mut complete, mut readings) = (Vec::new(), vec![Reading::default()]);
-    while let Some(sounds) = current.filter(|_| !readings.is_empty()) {
+    let mut readings = Readings::default();
+    readings.open.push(String::new());
+    while let Some(sounds) = current.filter(|_| !readings.open.is_empty()) {
         current = take_sounds(&mut rest);
         let next_kinds = current.map_or(vec![false], |next| next.iter().map(is_vowel).collect());
-        for reading in std::mem::take(&mut readings) {
-            let fits = |sound: &&Sound| reading.is_before_vowel.is_none_or(|kind| kind == is_vowel(sound));
-            for sound in sounds.iter().filter(fits) {
-                for longer in next_kinds.iter().map(|kind| reading.followed_by(sound, *kind)) {
-                    tick(256 + readings.len());
-                    if longer.code.len() >= CODE_LENGTH {
-                        add(&mut complete, longer.code[..CODE_LENGTH].to_owned());
-                    } else {
-                        add(&mut readings, longer);
-                    }
+        for code in std::mem::take(&mut readings.open) {
+            for sound in sounds {
+                for is_before_vowel in &next_kinds {
+                    readings.extend(&code, sound, *is_before_vowel, 0);
                 }
             }
         }
+        readings.position += 1;
     }
-    for Reading { code, .. } in readings {
-        add(&mut complete, format!("{code:0<CODE_LENGTH$}"));
-    }
-    Some(complete)
+    let padded = readings.open.iter().map(|code| format!("{code:0<CODE_LENGTH$}"));
+    Some(readings.complete.into_iter().chain(padded).collect())
 }
 
 fn add<T: PartialEq>(list: &mut Vec<T>, item: T) {

@@ -48,7 +48,12 @@ fn respell(word: &mut Vec<u8>) {
     }
     let is_germanic = word.starts_with(b"VAN ") || word.starts_with(b"VON ");
     for at in 0..word.len() {
-        let is_in_cluster = word[..at].last().is_some_and(|last| b"CST".contains(last));
+        let is_in_cluster = match word[..at] {
+            // These pairs are a sound of their own, as in Van Assche.
+            [.., b'S', b'S'] | [.., b'D' | b'T', b'T'] => false,
+            [.., b'C' | b'S' | b'T'] => true,
+            _ => false,
+        };
         match word[at..] {
             // Only a final GIER is French.
             [b'G', b'I', b'E', b'R', next, ..] if at > 0 && next != b' ' => word[at + 2] = b'I',

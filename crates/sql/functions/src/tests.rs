@@ -278,6 +278,11 @@ fn extremes(oid: Oid) -> Vec<Datum> {
             "-Infinity",
         ],
         Oid::BYTEA => &["", "\\x00ff", "abc"],
+        Oid::LTREE => &["", "a", "a.\u{e9}_b.c"],
+        Oid::LQUERY => &["*", "!a{0}", "*{65535}._%@*|b"],
+        Oid::LTXTQUERY => &["a", "!(a | _%) & b*"],
+        Oid::MACADDR8 => &["000000000000", "ffffffffffffffff"],
+        Oid::XML => &["", "a", "<?xml version='1.1'?><a b='c'>\u{e9}<a/></a>"],
         Oid::TIMESTAMP | Oid::TIMESTAMPTZ => &["2000-01-31", "infinity", "-infinity"],
         Oid::INTERVAL => &["0", "1 day", "-178000000 years", "178000000 years"],
         Oid::TEXT | Oid::NAME | Oid::BPCHAR => &[

@@ -17,6 +17,8 @@ pub(super) enum Escape {
     /// The text within a printed element.
     Text,
     Attribute,
+    /// An attribute in a whole document. That declares UTF-8, so it need not keep to ASCII.
+    Utf8Attribute,
 }
 
 impl Escape {
@@ -33,9 +35,9 @@ impl Escape {
                 (_, '&') => out.push_str("&amp;"),
                 (Self::Value, '\r') => out.push_str("&#x0d;"),
                 (_, '\r') => out.push_str("&#13;"),
-                (Self::Attribute, '"') => out.push_str("&quot;"),
-                (Self::Attribute, '\n') => out.push_str("&#10;"),
-                (Self::Attribute, '\t') => out.push_str("&#9;"),
+                (Self::Attribute | Self::Utf8Attribute, '"') => out.push_str("&quot;"),
+                (Self::Attribute | Self::Utf8Attribute, '\n') => out.push_str("&#10;"),
+                (Self::Attribute | Self::Utf8Attribute, '\t') => out.push_str("&#9;"),
                 (Self::Attribute, '\u{80}'..) => out.push_str(&format!("&#x{:X};", u32::from(c))),
                 _ => out.push(c),
             }
@@ -49,6 +51,10 @@ pub(super) fn node(tree: &Tree<'_>, id: NodeId, context: &Context) -> SqlResult<
     let mut printer = Printer {
         tree,
         context,
+        attributes: match tree[id].kind {
+            Kind::Root => Escape::Utf8Attribute,
+            _ => Escape::Attribute,
+        },
         out: String::new(),
     };
     match tree[id].kind {
@@ -71,6 +77,7 @@ fn inherited_namespaces(tree: &Tree<'_>, id: NodeId) -> Vec<NodeId> {
 struct Printer<'a> {
     tree: &'a Tree<'a>,
     context: &'a Context,
+    attributes: Escape,
     out: String,
 }
 
@@ -107,7 +114,7 @@ impl Printer<'_> {
 
     fn attribute(&mut self, name: [&str; 2], value: &str) -> SqlResult<()> {
         self.out.extend([" ", name[0], name[1], "=\""]);
-        Escape::Attribute.write(value, self.context, &mut self.out)?;
+        self.attributes.write(value, self.context, &mut self.out)?;
         self.out.push('"');
         Ok(())
     }

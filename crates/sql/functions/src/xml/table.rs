@@ -31,7 +31,7 @@ pub fn rows(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
             .ok_or_else(|| SqlError::null_value("namespace URI must not be null"))?;
         namespaces.insert(text(pair, 0)?, uri);
     }
-    let (row_path, columns) = (path(any(args, 0)?, "row")?, columns(args)?);
+    let (row_path, columns) = (path(any(args, 0)?, "row", state::SYNTAX_ERROR)?, columns(args)?);
     let nodes = match row_path.evaluate(&tree, ROOT, &namespaces, context)? {
         Value::Nodes(nodes) => nodes,
         _ => Vec::new(),
@@ -50,7 +50,8 @@ pub fn rows(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     Ok(Box::new(rows.into_iter()))
 }
 
-fn path<'a>(written: &'a Datum, kind: &str) -> SqlResult<Path<'a>> {
+/// `code`: the SQLSTATE of a syntax error.
+fn path<'a>(written: &'a Datum, kind: &str, code: &'static str) -> SqlResult<Path<'a>> {
     match written.as_text() {
         None => Err(SqlError::null_value(format!(
             "{kind} filter expression must not be null"
@@ -59,7 +60,7 @@ fn path<'a>(written: &'a Datum, kind: &str) -> SqlResult<Path<'a>> {
             state::DATA_EXCEPTION,
             format!("{kind} path filter must not be empty string"),
         )),
-        Some(written) => Path::parse(written, state::SYNTAX_ERROR),
+        Some(written) => Path::parse(written, code),
     }
 }
 
@@ -70,10 +71,11 @@ fn columns(args: &[Datum]) -> SqlResult<Vec<Column<'_>>> {
         let (name, Datum::Oid(ty)) = (text(names, index)?, any(types, index)?) else {
             return Err(SqlError::internal("a column of XMLTABLE has no type"));
         };
-        let path = path(written, "column").map_err(|error| match written.is_null() {
-            true => error.detail(format!("Filter for column \"{name}\" is null.")),
-            false => error,
-        })?;
+        let path =
+            path(written, "column", state::DATA_EXCEPTION).map_err(|error| match written.is_null() {
+                true => error.detail(format!("Filter for column \"{name}\" is null.")),
+                false => error,
+            })?;
         columns.push(Column { path, ty: *ty });
     }
     Ok(columns)

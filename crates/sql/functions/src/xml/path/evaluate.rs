@@ -132,8 +132,8 @@ impl Evaluator<'_> {
 
     /// `uri`: the namespace that the test asks for.
     fn passes(&self, id: NodeId, step: &Step<'_>, uri: Option<&str>) -> bool {
-        tick(8);
         let node = &self.tree[id];
+        tick(8 + node.name.len() + uri.map_or(0, str::len));
         match step.test {
             Test::Node => true,
             Test::Text => node.is_text(),
@@ -173,7 +173,11 @@ impl Evaluator<'_> {
             Axis::Child => Box::new(tree.children(id)),
             Axis::Descendant => Box::new(tree.within(id).filter(is_child)),
             Axis::DescendantOrSelf => Box::new(once(id).chain(tree.within(id).filter(is_child))),
-            Axis::Following => Box::new((tree[id].end..tree[ROOT].end).filter(is_child)),
+            Axis::Following => {
+                // In PostgreSQL, the children of its element do not follow an attribute.
+                let element = tree[id].parent.filter(|_| tree[id].kind == Kind::Attribute);
+                Box::new((tree[element.unwrap_or(id)].end..tree[ROOT].end).filter(is_child))
+            }
             Axis::Preceding => Box::new(
                 (ROOT..id)
                     .rev()

@@ -82,6 +82,7 @@ impl Evaluator<'_> {
                     "local-name" => tree[*node].local_name(),
                     _ => tree.uri(*node),
                 });
+                spend(found.len())?;
                 Value::String(found.to_owned())
             }
             "normalize-space" => {

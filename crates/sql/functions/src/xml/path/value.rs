@@ -6,6 +6,7 @@ use super::failure;
 use super::syntax::Operator;
 use crate::xml::tree::{NodeId, Tree};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::xml::is_space;
 
 #[derive(Clone, Debug)]
@@ -105,6 +106,7 @@ fn digest(tree: &Tree<'_>, node: NodeId) -> [u8; 32] {
 
 /// Like PostgreSQL, it allows an exponent.
 pub(super) fn parse_number(text: &str) -> f64 {
+    tick(text.len());
     let text = text.trim_matches(is_space);
     let has_digits = text
         .strip_prefix('-')

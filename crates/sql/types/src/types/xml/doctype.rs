@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::reader::MAX_ENTITY_DEPTH;
 use super::scanner::{Scanner, numbered_character};
 
 /// The general entities of a document.
@@ -10,7 +11,10 @@ use super::scanner::{Scanner, numbered_character};
 pub(super) struct Entities {
     /// The replacement texts. That of an external entity is empty.
     declared: BTreeMap<String, Rc<str>>,
-    /// Whether declarations were left unread, so that any name may be an entity.
+    /// The texts of the parameter entities. Each is emptied when it is read, which bounds the work:
+    /// a repeated declaration has no effect.
+    parameters: BTreeMap<String, String>,
+    /// Whether declarations may have been left unread, so that any name may be an entity.
     is_incomplete: bool,
 }
 
@@ -22,16 +26,12 @@ impl Entities {
         scanner.name()?;
         scanner.spaces();
         let mut entities = Self {
-            declared: BTreeMap::new(),
             is_incomplete: skip_external_id(&mut scanner)?,
+            ..Self::default()
         };
         if scanner.eat("[") {
-            scanner.spaces();
-            while !scanner.eat("]") {
-                entities.declaration(&mut scanner)?;
-                scanner.spaces();
-            }
-            scanner.spaces();
+            entities.declarations(&mut scanner, 0)?;
+            scanner.eat("]").then(|| scanner.spaces())?;
         }
         (scanner.0 == ">").then_some(entities)
     }
@@ -42,7 +42,17 @@ impl Entities {
         self.declared.get(name).cloned().or_else(unknown)
     }
 
-    fn declaration(&mut self, scanner: &mut Scanner<'_>) -> Option<()> {
+    /// Reads up to `]` or the end, within `level` parameter entities.
+    fn declarations(&mut self, scanner: &mut Scanner<'_>, level: usize) -> Option<()> {
+        scanner.spaces();
+        while !scanner.0.is_empty() && !scanner.0.starts_with(']') {
+            self.declaration(scanner, level)?;
+            scanner.spaces();
+        }
+        Some(())
+    }
+
+    fn declaration(&mut self, scanner: &mut Scanner<'_>, level: usize) -> Option<()> {
         if scanner.eat("<!--") {
             scanner.until("--")?;
             scanner.eat(">").then_some(())
@@ -50,8 +60,11 @@ impl Entities {
             scanner.until("?>").map(drop)
         } else if scanner.eat("%") {
             self.is_incomplete = true;
-            scanner.name()?;
-            scanner.eat(";").then_some(())
+            let name = scanner.name().filter(|_| level < MAX_ENTITY_DEPTH)?;
+            let text = self.parameters.get_mut(name).map(std::mem::take);
+            let mut inner = Scanner(text.as_deref().unwrap_or_default());
+            self.declarations(&mut inner, level + 1)?;
+            (inner.0.is_empty() && scanner.eat(";")).then_some(())
         } else if scanner.eat("<!ENTITY") {
             self.entity(scanner)
         } else {
@@ -67,15 +80,21 @@ impl Entities {
         let name = scanner.name()?;
         scanner.spaces();
         let text = match skip_external_id(scanner)? {
-            true => String::new(),
-            false => replacement_text(scanner.quoted()?)?,
+            true => skip_to_end(scanner).map(|()| String::new())?,
+            false => {
+                let literal = scanner.quoted()?;
+                scanner.spaces();
+                replacement_text(literal).filter(|_| scanner.eat(">"))?
+            }
         };
-        if !is_parameter {
+        if is_parameter {
+            self.parameters.entry(name.to_owned()).or_insert(text);
+        } else {
             self.declared
                 .entry(name.to_owned())
                 .or_insert_with(|| text.into());
         }
-        skip_to_end(scanner)
+        Some(())
     }
 }
 
@@ -106,9 +125,14 @@ fn skip_to_end(scanner: &mut Scanner<'_>) -> Option<()> {
 /// References to characters are replaced at the declaration, and those to entities at each use.
 fn replacement_text(literal: &str) -> Option<String> {
     let (mut scanner, mut text) = (Scanner(literal), String::new());
-    while let Some(before) = scanner.until("&#") {
+    while let Some(before) = scanner.until("&") {
         text.push_str(before);
-        text.push(numbered_character(scanner.until(";")?)?);
+        if scanner.eat("#") {
+            text.push(numbered_character(scanner.until(";")?)?);
+        } else {
+            let name = scanner.name()?;
+            scanner.eat(";").then(|| text.extend(["&", name, ";"]))?;
+        }
     }
     Some(text + scanner.0)
 }

@@ -17,7 +17,7 @@ use crate::{SqlError, SqlResult};
 
 /// The most levels of elements, as in PostgreSQL.
 const MAX_DEPTH: usize = 256;
-const MAX_ENTITY_DEPTH: usize = 20;
+pub(super) const MAX_ENTITY_DEPTH: usize = 20;
 const MAX_ATTRIBUTES: usize = 65_535;
 /// Entities may add so many bytes, and [`EXPANSION_FACTOR`] times the size of the text.
 const EXPANSION_BYTES: usize = 1 << 20;

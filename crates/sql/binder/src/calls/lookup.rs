@@ -10,8 +10,8 @@ use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type, missing};
 
 use super::intrinsics;
-use crate::Binder;
 use crate::overloads::{Candidate, NoMatch};
+use crate::{Binder, is_polymorphic};
 
 /// The schema of the functions that PostgreSQL does not have. It is not in the catalog.
 const OWN_SCHEMA: &str = "meridian";
@@ -116,7 +116,8 @@ impl Binder<'_> {
     }
 
     /// Whether a user's function stands in for one of `fuzzystrmatch`. Earlier versions created
-    /// that extension without its functions, so a database may have both.
+    /// that extension without its functions, so a database may have both. An overload for other
+    /// types does not stand in, because it could not take the calls.
     fn is_replaced(&self, function: &Descriptor, schema: Option<&str>) -> bool {
         let is_found = |own: Oid| match schema {
             Some(schema) => self.catalog.schema_name(own) == schema,
@@ -124,7 +125,13 @@ impl Binder<'_> {
             None => !self.is_stored() && self.search_path.contains(&own),
         };
         let mut routines = self.catalog.routines_named(function.name);
-        routines.any(|routine| is_found(routine.schema) && routine.inputs().count() == function.args.len())
+        routines.any(|routine| {
+            let mut pairs = function.args.iter().zip(routine.inputs());
+            is_found(routine.schema)
+                && routine.inputs().count() == function.args.len()
+                && pairs
+                    .all(|(ty, own)| *ty == own.ty || is_polymorphic(own.ty) || self.is_implicit(*ty, own.ty))
+        })
     }
 
     pub(super) fn resolve_call(

@@ -18,6 +18,9 @@ async fn labels_and_functions_of_later_versions_work() {
         a: SELECT daitch_mokotoff('Dąbrowski') => {367974,379745}
         a: SELECT daitch_mokotoff('San Jose') => {464000,464400}
         a: SELECT daitch_mokotoff('François') => {796540,796440}
+        a: SELECT daitch_mokotoff('zjz') => {400000,440000}
+        a: SELECT daitch_mokotoff('schrserzi') => {494940,494400,440000}
+        a: SELECT daitch_mokotoff('orchesjcktch') => {095454,094454,095440,094440}
         a: SELECT daitch_mokotoff('12') IS NULL => t";
     Nodes::open().await.run(script).await;
 }
@@ -64,6 +67,9 @@ async fn malformed_and_unsupported_xml_is_refused() {
     let script = r#"
         a: SELECT '<a'::xml => error 2200N
         a: SELECT xmlparse(document 'a') => error 2200M
+        a: SELECT '<!DOCTYPE a [<!ENTITY e "x" y>]><a/>'::xml => error 2200N
+        a: SELECT '<!DOCTYPE a [<!ENTITY e "&">]><a/>'::xml => error 2200N
+        a: SELECT * FROM xmltable('/a' PASSING '<a/>' COLUMNS "b c" int) => error 22000
         a: SELECT xpath('/*', '<x:a/>') => error 2200M
         a: SELECT xpath('string(/a)', '<!DOCTYPE a [<!ENTITY e SYSTEM "Cargo.toml">]><a>(&e;)</a>') => {()}
         a: SELECT xpath('//namespace::*', '<a/>') => error 0A000
@@ -85,6 +91,9 @@ async fn functions_of_users_come_before_those_of_fuzzystrmatch() {
         a: CREATE VIEW after AS SELECT soundex('a')
         b: SELECT soundex('a') || public.soundex('a') || text_soundex('a') => ownownA000
         b: TABLE before; TABLE after => A000 own
+        a: CREATE FUNCTION dmetaphone(varchar) RETURNS text LANGUAGE sql AS $$SELECT 'own'$$
+        a: CREATE FUNCTION difference(int, int) RETURNS int LANGUAGE sql AS $$SELECT $1 - $2$$
+        b: SELECT dmetaphone('a') || difference('ab', 'ac') || difference(3, 1) => own32
         a: DROP EXTENSION fuzzystrmatch => error 2BP01";
     Nodes::open().await.run(script).await;
 }

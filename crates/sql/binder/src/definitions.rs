@@ -29,9 +29,11 @@ use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{Query, QueryColumn};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
+use meridian_types::ClusterVersion;
 use parking_lot::Mutex;
 
 use crate::deparse::{Deparser, Names, Style};
@@ -52,14 +54,10 @@ enum Source {
 pub(crate) struct State {
     source: Source,
     ranges: usize,
-    /// Whether nodes from before cluster version 15 may have to bind what is defined.
-    has_older_nodes: bool,
-    /// Whether those nodes may lack the SQL of PostgreSQL 16 to 18.
-    pub(crate) lacks_newer_sql: bool,
+    /// The version of the cluster, all of whose nodes have to bind what is defined.
+    cluster_version: Option<ClusterVersion>,
     /// Present while a definition is resolved.
     pub(crate) mentions: Option<Box<Mutex<Mentions>>>,
-    /// Whether nodes without [`Feature::FurtherTypes`] may have to bind it.
-    lacks_further_types: bool,
     /// While a view is defined: the columns of the views that have been expanded for it.
     pub(crate) view_columns: Option<BTreeMap<Oid, Vec<QueryColumn>>>,
 }
@@ -209,25 +207,27 @@ pub fn parse_stored(text: &str) -> SqlResult<ast::Expr> {
 }
 
 impl<'a> Binder<'a> {
-    /// The same binder for a cluster that may have nodes from before cluster version 15.
-    pub fn with_older_nodes(mut self, has_older_nodes: bool) -> Self {
-        self.definitions.has_older_nodes = has_older_nodes;
+    /// The same binder for definitions that every node of this transaction's cluster has to bind.
+    pub fn for_cluster_of(mut self, txn: &dyn Transaction) -> Self {
+        self.definitions.cluster_version = txn.validation().map(|cluster| cluster.cluster_version());
         self
     }
 
-    /// The same binder for a cluster that has or lacks [`Feature::FurtherTypes`].
-    pub fn with_further_types(mut self, is_enabled: bool) -> Self {
-        self.definitions.lacks_further_types = !is_enabled;
-        self
-    }
-
-    fn defines_without_further_types(&self) -> bool {
-        self.definitions.lacks_further_types && self.definitions.mentions.is_some() && !self.is_stored()
+    /// Whether a new definition is bound for a cluster in which some node may lack a feature.
+    pub(crate) fn defines_without(&self, feature: Feature) -> bool {
+        let State {
+            cluster_version,
+            mentions,
+            ..
+        } = &self.definitions;
+        cluster_version.is_some_and(|version| version < feature.version())
+            && mentions.is_some()
+            && !self.is_stored()
     }
 
     /// Refuses a value in a new definition if some node may not know its type.
     pub(crate) fn require_known_type(&self, ty: Oid) -> SqlResult<()> {
-        if self.defines_without_further_types()
+        if self.defines_without(Feature::FurtherTypes)
             && matches!(ty.element().unwrap_or(ty), Oid::XML | Oid::MACADDR8)
         {
             let what = format!("the type {} in a definition", self.type_name(ty));
@@ -238,7 +238,7 @@ impl<'a> Binder<'a> {
 
     /// Refuses a call in a new definition if some node may not know its function.
     pub(crate) fn require_known_function(&self, function: &Descriptor) -> SqlResult<()> {
-        if !self.defines_without_further_types() {
+        if !self.defines_without(Feature::FurtherTypes) {
             return Ok(());
         }
         let name = function.name;
@@ -249,11 +249,6 @@ impl<'a> Binder<'a> {
             .args
             .iter()
             .try_for_each(|ty| self.require_known_type(*ty))
-    }
-
-    /// Whether a new definition is bound that has to stay within the limits of such nodes.
-    pub(crate) fn defines_for_older_nodes(&self) -> bool {
-        self.definitions.has_older_nodes && self.definitions.mentions.is_some() && !self.is_stored()
     }
 
     /// Whether a definition is bound that was stored before the binder had all its checks.

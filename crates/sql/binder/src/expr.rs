@@ -113,7 +113,8 @@ impl Binder<'_> {
                 | ExprKind::NullIf(..)
         );
         let weight = is_chained.then_some(1).or(is_call.then_some(CALL_WEIGHT))?;
-        (self.exprs.weight + weight <= MAX_WEIGHT && !self.defines_for_older_nodes()).then_some(weight)
+        (self.exprs.weight + weight <= MAX_WEIGHT && !self.defines_without(Feature::WiderLimits))
+            .then_some(weight)
     }
 
     /// Refuses a user-defined operator far down a chain, because it takes as many nodes as a call.
@@ -216,12 +217,11 @@ impl Binder<'_> {
             ExprKind::ValueFunction { function, precision } => self.value_function(*function, *precision),
             // The text is for printing.
             ExprKind::CurrentOf(_) => Err(SqlError::internal("CURRENT OF within an expression")),
-            ExprKind::Unsupported { feature, text: _ } => Err(SqlError::unsupported(feature)),
         }
     }
 
     fn conditions(&mut self, operands: &[ast::Expr], construct: &str) -> SqlResult<Vec<Expr>> {
-        if operands.len() > MAX_PORTABLE_OPERANDS && self.defines_for_older_nodes() {
+        if operands.len() > MAX_PORTABLE_OPERANDS && self.defines_without(Feature::WiderLimits) {
             let what = format!("a definition with over {MAX_PORTABLE_OPERANDS} operands of {construct}");
             return Err(Feature::WiderLimits.refusal(&what));
         }

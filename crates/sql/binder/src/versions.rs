@@ -19,16 +19,9 @@ static SORT_BY_KEYS: Descriptor = Descriptor::pure(
 .variadic();
 
 impl Binder<'_> {
-    /// The same binder for definitions that every node of the cluster has to bind.
-    #[must_use]
-    pub fn with_newer_sql(mut self, is_enabled: bool) -> Self {
-        self.definitions.lacks_newer_sql = !is_enabled;
-        self
-    }
-
     /// Refuses in a new definition what some node may not know.
     pub(crate) fn require_newer_sql(&self, what: &str) -> SqlResult<()> {
-        match self.definitions.lacks_newer_sql && self.definitions.mentions.is_some() && !self.is_stored() {
+        match self.defines_without(Feature::NewerSql) {
             true => Err(Feature::NewerSql.refusal(what)),
             false => Ok(()),
         }

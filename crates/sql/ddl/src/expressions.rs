@@ -4,7 +4,6 @@ use meridian_sql_binder::definitions::{Definition, parse_stored};
 use meridian_sql_binder::{Binder, Checks, Inliner};
 use meridian_sql_ir::catalog::{Column, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_parser::ast;
@@ -23,12 +22,9 @@ const MUTABLE_PREDICATE: &str = "functions in index predicate must be marked IMM
 impl Ddl<'_> {
     /// The binder for a definition. Privileges are checked whenever that is used.
     pub(crate) fn definer(&self) -> Binder<'_> {
-        let has_older_nodes = !Feature::WiderLimits.is_enabled(&*self.run.txn);
         self.binder()
-            .with_further_types(Feature::FurtherTypes.is_enabled(&*self.run.txn))
             .checking(Checks::Names)
-            .with_older_nodes(has_older_nodes)
-            .with_newer_sql(Feature::NewerSql.is_enabled(&*self.run.txn))
+            .for_cluster_of(&*self.run.txn)
     }
 
     /// The default of a column; `None` for NULL, which is the default anyway.

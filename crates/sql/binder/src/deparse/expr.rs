@@ -157,7 +157,6 @@ impl Deparser<'_> {
             ExprKind::CurrentOf(cursor) => Fragment::atom(format!("CURRENT OF {cursor}")),
             // No definition that binds has one of these.
             ExprKind::Default => Fragment::atom("DEFAULT"),
-            ExprKind::Unsupported { feature: _, text } => Fragment::atom(text.clone()),
         }
     }
 

@@ -272,8 +272,7 @@ impl<'q> References<'q> {
             | ExprKind::Star(_)
             | ExprKind::Default
             | ExprKind::CurrentOf(_)
-            | ExprKind::ValueFunction { function: _, precision: _ }
-            | ExprKind::Unsupported { feature: _, text: _ } => {}
+            | ExprKind::ValueFunction { function: _, precision: _ } => {}
             ExprKind::Unary { operator: _, operand }
             | ExprKind::Not(operand)
             | ExprKind::Is { operand, negated: _, test: _ }

@@ -123,11 +123,6 @@ pub enum ExprKind {
     },
     /// `CURRENT OF cursor`, which is always the whole `WHERE` of `UPDATE` or `DELETE`.
     CurrentOf(Ident),
-    /// A well-formed expression of a feature that Meridian lacks.
-    Unsupported {
-        feature: &'static str,
-        text: String,
-    },
 }
 
 impl Expr {

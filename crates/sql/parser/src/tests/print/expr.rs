@@ -121,7 +121,6 @@ fn write_expr(f: &mut Formatter<'_>, kind: &ExprKind) -> Result {
             put!(f, function.name(), list("(", precision.as_slice(), ")"))
         }
         E::CurrentOf(cursor) => put!(f, "CURRENT OF ", cursor),
-        E::Unsupported { text, .. } => put!(f, text),
     }
 }
 

@@ -120,7 +120,12 @@ impl Binder<'_> {
         args: Arguments<'_>,
     ) -> SqlResult<Resolved> {
         let given: Vec<Oid> = args.values.iter().map(|value| value.ty.oid).collect();
-        let chosen = self.choose(self.candidates(overloads, &args), &given);
+        let mut candidates = self.candidates(overloads, &args);
+        // PostgreSQL finds `age('2000-01-01')` ambiguous, but stored views have it for a timestamp.
+        if given == [Oid::UNKNOWN] {
+            candidates.retain(|found| found.function.name != "age" || found.function.args != [Oid::XID]);
+        }
+        let chosen = self.choose(candidates, &given);
         let Candidate {
             function,
             args: declared,

@@ -78,3 +78,12 @@ async fn a_cursor_that_locks_returns_the_version_of_its_row() {
     );
     read_committed(&script).await;
 }
+
+/// PostgreSQL finds these calls ambiguous.
+#[tokio::test]
+async fn the_age_of_an_untyped_value_is_that_of_a_timestamp() {
+    let script =
+        "a: SELECT age('2000-01-01') > '20 years', pg_typeof(age(NULL)), age('0'::xid) => t|interval|0
+        a: PREPARE p AS SELECT age($1) > '20 years'; EXECUTE p('2000-01-01') => t";
+    by_default(script).await;
+}

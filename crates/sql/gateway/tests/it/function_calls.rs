@@ -87,4 +87,14 @@ async fn functions_are_called_by_their_oids() {
         .await;
     let twice = oid_of(wire, "twice").await;
     assert_eq!(call(wire, twice, TEXT, &[b"ab"]).await.unwrap(), b"abab");
+
+    // An OID keeps its function when another one takes the name.
+    wire.send("Q ALTER FUNCTION twice RENAME TO doubled; CREATE FUNCTION twice(text) RETURNS text RETURN $1")
+        .await;
+    assert_eq!(call(wire, twice, TEXT, &[b"ab"]).await.unwrap(), b"abab");
+
+    wire.send("Q CREATE FUNCTION second(VARIADIC int[]) RETURNS int RETURN $1[2]")
+        .await;
+    let second = oid_of(wire, "second").await;
+    assert_eq!(call(wire, second, TEXT, &[b"{4,5}"]).await.unwrap(), b"5");
 }

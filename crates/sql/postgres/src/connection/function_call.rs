@@ -15,8 +15,8 @@ use crate::wire::request::Bind;
 /// More than there are functions for large objects.
 const MAX_KEPT: usize = 32;
 
-/// The prepared queries for the functions that a client has called.
-pub(super) type Calls = BTreeMap<Oid, Arc<Prepared>>;
+/// The queries for the functions that a client has called, each with its text.
+pub(super) type Calls = BTreeMap<Oid, (String, Arc<Prepared>)>;
 
 impl Connection {
     /// Answers the message, and waits for the next command.
@@ -57,14 +57,15 @@ impl Connection {
     }
 
     async fn prepared_call(&mut self, function: Oid) -> Result<Arc<Prepared>, Stop> {
-        if let Some(prepared) = self.calls.get(&function) {
-            return Ok(prepared.clone());
-        }
+        // A query calls by name, and that of a renamed or dropped function may be another's by now.
         let (text, types) = self
             .channel
             .session
             .function_query(function)
             .map_err(Stop::Refused)?;
+        if let Some((_, prepared)) = self.calls.get(&function).filter(|(known, _)| *known == text) {
+            return Ok(prepared.clone());
+        }
         let statement = self.parse_text(&text)?.pop().ok_or_else(no_result)?;
         let timeout_ms = self.statement_timeout_ms();
         let preparing = self.channel.prepare(&statement, &types);
@@ -72,7 +73,7 @@ impl Connection {
         if self.calls.len() >= MAX_KEPT {
             self.calls.clear();
         }
-        self.calls.insert(function, prepared.clone());
+        self.calls.insert(function, (text, prepared.clone()));
         Ok(prepared)
     }
 }

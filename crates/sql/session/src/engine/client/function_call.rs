@@ -2,6 +2,7 @@
 //! the same privileges, and is replayed like any statement.
 
 use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::catalog::routine::Mode;
 use meridian_sql_ir::function::{FunctionId, Implementation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::quote_identifier;
@@ -40,7 +41,16 @@ pub(super) fn query(catalog: &Catalog, oid: Oid) -> SqlResult<(String, Vec<Oid>)
         let what = format!("cannot call function \"{name}\" via fastpath interface");
         return Err(SqlError::no_feature(what).hint("Call it in a statement."));
     }
-    let arguments = Vec::from_iter((1..=types.len()).map(|number| format!("${number}"))).join(", ");
+    let mut arguments = Vec::from_iter((1..=types.len()).map(|number| format!("${number}")));
+    if let (Some(routine), Some(last)) = (catalog.routine(oid), arguments.last_mut())
+        && routine
+            .parameters
+            .iter()
+            .any(|found| found.mode == Mode::Variadic)
+    {
+        last.insert_str(0, "VARIADIC ");
+    }
+    let arguments = arguments.join(", ");
     let (schema, name) = (quote_identifier(schema), quote_identifier(name));
     Ok((format!("SELECT {schema}.{name}({arguments})"), types))
 }

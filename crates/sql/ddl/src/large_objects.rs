@@ -1,13 +1,16 @@
-//! The owners, privileges and comments of large objects. These are rows, not descriptors, so the
-//! catalog stays as it is.
+//! The owners, privileges and comments of large objects. These are rows, not descriptors. The
+//! catalog only knows whether there are comments.
 
 use std::collections::BTreeSet;
 
 use meridian_sql_executor::{LargeObjects, pause};
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::large_objects::{self, LargeObject, RoleNames, objects};
 use meridian_sql_ir::privileges::{Class, require_member};
 use meridian_sql_parser::ast::{Role, Value};
+use meridian_sql_transaction::covers_any;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -119,17 +122,24 @@ impl Ddl<'_> {
         if names.number(role).is_none() {
             return Ok(lines);
         }
+        if number != current {
+            // Another database is read without its layers, so it would show the earlier owners.
+            let list = keys::across(current, number, &keys::layers());
+            let layers = txn.get(vec![list], false).await?.pop().flatten();
+            if covers_any(layers.as_ref(), || vec![keys::table(objects().storage).0]) {
+                let what = format!("many large objects of database \"{name}\" are being changed");
+                return Err(Refusal::Outdated
+                    .with_message(what)
+                    .hint("Run the transaction again."));
+            }
+        }
         let mut found = large_objects::scan(txn, objects(), (current, number)).await?;
         while let stored = found.next().await?
             && !stored.is_empty()
         {
             for (_, row) in stored {
                 let object = LargeObject::decode(&row)?;
-                let rights = match names.rights(&object) {
-                    // Another database is read without its layers, which hide uncommitted rows.
-                    Err(_) if number != current => continue,
-                    rights => rights?,
-                };
+                let rights = names.rights(&object)?;
                 if !rights.names(role) {
                     continue;
                 }

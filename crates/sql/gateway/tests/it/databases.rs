@@ -278,8 +278,8 @@ impl Store for LongFold {
     }
 }
 
-#[tokio::test]
-async fn a_database_is_dropped_while_a_large_commit_is_being_folded() {
+/// A server with the database `shop`, in which these statements of `ann` have left a layer.
+async fn with_layer(statements: &[&str]) -> (Server, LongFold) {
     let (plain, _) = Server::with_engine(Default::default()).await;
     rows(&plain.connect().await, "CREATE DATABASE shop").await;
     let store = Arc::new(ClientStore::new(plain.store()));
@@ -297,18 +297,39 @@ async fn a_database_is_dropped_while_a_large_commit_is_being_folded() {
         .find("shop", "me")
         .await
         .unwrap()
-        .session("me", &[])
+        .session("ann", &[])
         .unwrap();
-    for text in [
-        "CREATE TABLE t (id int PRIMARY KEY)",
-        "INSERT INTO t VALUES (0)",
-        "DELETE FROM t; INSERT INTO t SELECT generate_series(1, 100)",
-    ] {
+    for text in statements {
         run(&mut loader, text).await.unwrap();
     }
     let server = Server::of_engine(plain.cluster.clone(), engine).await;
-    let first = server.connect().await;
     assert!(fold.layers().await.is_some());
+    (server, fold)
+}
+
+#[tokio::test]
+async fn large_objects_that_a_layer_has_deleted_are_no_uses_of_their_owner() {
+    let mut statements = vec!["SELECT lo_creat(-1)"; 100];
+    statements.push("SELECT lo_unlink(oid) FROM pg_largeobject_metadata");
+    let (server, _) = with_layer(&statements).await;
+    let node = Server::beside(&server.cluster, Default::default(), None);
+    let client = node.connect().await;
+    rows(&client, "CREATE ROLE ann").await;
+    // It succeeds once that node has folded the layer.
+    if let Err(refusal) = client.batch_execute("DROP ROLE ann").await {
+        assert_eq!(refusal.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
+    }
+}
+
+#[tokio::test]
+async fn a_database_is_dropped_while_a_large_commit_is_being_folded() {
+    let (server, fold) = with_layer(&[
+        "CREATE TABLE t (id int PRIMARY KEY)",
+        "INSERT INTO t VALUES (0)",
+        "DELETE FROM t; INSERT INTO t SELECT generate_series(1, 100)",
+    ])
+    .await;
+    let first = server.connect().await;
     // Without a layer, it gives up after 100.
     fold.remaining.store(105, Relaxed);
     rows(&first, "DROP DATABASE shop").await;

@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
 use meridian_sql_ir::large_objects::{PG_LARGEOBJECT, PG_LARGEOBJECT_METADATA, objects, pages};
-use meridian_sql_ir::logical::Plan;
+use meridian_sql_ir::logical::{Plan, has_subquery, is_volatile};
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -25,15 +25,35 @@ impl Binder<'_> {
         }
     }
 
-    /// Lets `obj_description(…, 'pg_largeobject')` read the store. The catalog has all others.
-    pub(crate) fn with_large_object_comment(&self, call: Expr) -> SqlResult<Expr> {
-        if let Kind::Call { function, args } = &call.kind
-            && function.name == "obj_description"
-            && let [oid, class] = args.as_slice()
-            && class.as_constant().and_then(Datum::as_text) == Some("pg_largeobject")
-        {
-            return self.internal_call("large object comment", vec![oid.clone()], call.ty);
+    /// Lets `obj_description` read the store if it may mean a large object. The catalog has all
+    /// other comments.
+    pub(crate) fn with_large_object_comment(&mut self, call: Expr) -> SqlResult<Expr> {
+        const CLASS: &str = "pg_largeobject";
+        let (oid, class) = match &call.kind {
+            Kind::Call { function, args } if function.name == "obj_description" => match args.as_slice() {
+                [oid, class @ ..] => (oid.clone(), class.first().cloned()),
+                [] => return Ok(call),
+            },
+            _ => return Ok(call),
+        };
+        let mut stored = self.internal_call("large object comment", vec![oid], call.ty)?;
+        if let Some(named) = class.as_ref().and_then(Expr::as_constant) {
+            return Ok(if named.as_text() == Some(CLASS) {
+                stored
+            } else {
+                call
+            });
         }
-        Ok(call)
+        // The arguments are evaluated twice.
+        if has_subquery(&call) || is_volatile(&call) {
+            return Ok(call);
+        }
+        let ty = call.ty;
+        if let Some(class) = class {
+            let wanted = Expr::constant(Datum::text(CLASS), Oid::NAME);
+            let cases = vec![(self.operator("=", Some(class), wanted)?, stored)];
+            stored = Expr::new(Kind::Case(cases, Box::new(Expr::constant(Datum::Null, ty))), ty);
+        }
+        Ok(Expr::new(Kind::Coalesce(vec![call, stored]), ty))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use meridian_sql_executor::{LargeObjects, pause};
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Object, PG_CATALOG, keys};
 use meridian_sql_ir::large_objects::{self, LargeObject, RoleNames, objects};
 use meridian_sql_ir::privileges::{Class, require_member};
 use meridian_sql_parser::ast::{Role, Value};
@@ -57,7 +57,15 @@ impl Ddl<'_> {
         let all = self.large_objects()?;
         let (object, rights) = all.get(self.large_object_oid(object)?).await?;
         rights.protected().require_owner(self.context)?;
-        all.set_comment(&object, text).await
+        all.set_comment(&object, text).await?;
+        if text.is_some() && !self.catalog.has_large_object_comments() {
+            self.change(PG_CATALOG, |object| {
+                if let Object::Schema(schema) = object {
+                    schema.has_large_object_comments = true;
+                }
+            });
+        }
+        Ok(())
     }
 
     pub(super) async fn grant_on_large_objects(&mut self, named: &[Value], change: &Change) -> SqlResult<()> {

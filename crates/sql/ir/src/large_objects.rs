@@ -22,7 +22,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 pub use self::descriptors::{Descriptor, Descriptors};
 pub use self::roles::{Rights, RoleNames};
-use crate::catalog::{Column, Index, IndexColumn, PG_CATALOG, Table, keys};
+use crate::catalog::{Catalog, Column, Index, IndexColumn, PG_CATALOG, Table, keys};
 use crate::expr::Row;
 use crate::privileges::inquiry::ADMINISTRATOR;
 use crate::store::{Pages, Scan, Transaction};
@@ -150,6 +150,14 @@ fn across((start, end): (Bytes, Bytes), (from, of): (u32, u32)) -> Scan {
         start: keys::across(from, of, &start),
         end: keys::across(from, of, &end),
         ..Scan::default()
+    }
+}
+
+impl Catalog {
+    /// Whether [`comments`] may have rows. Otherwise `pg_description` needs no read.
+    pub fn has_large_object_comments(&self) -> bool {
+        let schema = self.object(PG_CATALOG).and_then(|found| found.as_schema());
+        schema.is_some_and(|schema| schema.has_large_object_comments)
     }
 }
 

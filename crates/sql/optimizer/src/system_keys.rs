@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
+use meridian_sql_ir::large_objects::PG_LARGEOBJECT;
 use meridian_sql_ir::logical::{
     ColumnId, ColumnSet, JoinKind, Plan, Relation, Subquery, SubqueryKind, free_columns,
 };
 use meridian_sql_ir::plan::KeyTest;
 use meridian_sql_ir::system::{self, Needs};
-use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, Oid};
 
 use crate::properties::{calls_volatile, comparison, conjuncts_of, contains, is_volatile};
 
@@ -66,6 +67,24 @@ pub(crate) fn best<'e>(
         .into_iter()
         .min_by_key(|(is_costly, it)| (it.test >= KeyTest::Like, *is_costly, it.key));
     best.map(|(_, condition)| condition)
+}
+
+/// Whether a relation has the comments on large objects, and no condition names another class.
+pub(crate) fn wants_large_objects(
+    relation: &system::Relation,
+    columns: &[ColumnId],
+    conditions: &[Expr],
+) -> bool {
+    let mut named = relation.columns.iter().zip(columns);
+    let is_other = |class: ColumnId, (test, operand, value): (KeyTest, &Expr, &Expr)| {
+        test == KeyTest::Equal
+            && column_of(operand) == Some(class)
+            && matches!(value.as_constant(), Some(Datum::Oid(oid)) if *oid != PG_LARGEOBJECT)
+    };
+    relation.needs == Needs::LargeObjectComments
+        && !named.any(|((name, _), id)| {
+            *name == "classoid" && conditions.iter().flat_map(tests).any(|test| is_other(*id, test))
+        })
 }
 
 /// Whether a plan is a system relation with a condition on a key.

@@ -44,9 +44,10 @@ impl ExecutionContext {
     /// The rows of a system relation.
     pub(crate) async fn system_rows(&self, scan: &SystemScan, env: &Arc<Env>) -> SqlResult<Vec<Row>> {
         let relation = scan.relation;
+        let has_large_objects = scan.has_large_objects && env.catalog.has_large_object_comments();
         let Some(lookup) = &scan.lookup else {
             let mut rows = self.rows_within(relation, &Scope::ALL, env).await?;
-            if relation.needs == Needs::LargeObjectComments {
+            if has_large_objects {
                 rows.extend_from_slice(self.large_object_comments().await?);
             }
             return Ok(rows);
@@ -58,12 +59,8 @@ impl ExecutionContext {
         let wanted = wanted(lookup.test, &self.eval(&lookup.value, &[], env).await?);
         let scope = (key.scope)(&env.catalog, &wanted);
         let mut rows = self.rows_within(relation, &scope, env).await?;
-        if relation.needs == Needs::LargeObjectComments {
-            let all = self.large_object_comments().await?;
-            for oid in wanted.oids() {
-                let found = all.binary_search_by_key(&Some(oid.0.into()), |row| row.first()?.as_int());
-                rows.extend(found.ok().and_then(|at| all.get(at)).cloned());
-            }
+        if has_large_objects {
+            rows.extend(self.comments_on_large_objects(wanted.oids().collect()).await?);
         }
         rows.retain(|row| row.get(position).is_some_and(|value| wanted.has(value)));
         Ok(rows)

@@ -11,6 +11,7 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::ExecutionContext;
+use crate::batches::Fetch;
 use crate::rows::row_key;
 use crate::waiting::{WaitingFunction, declare};
 
@@ -34,7 +35,7 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
         descriptor: declare("large object comment", &[Oid::OID], Oid::TEXT)
             .stable()
             .internal(),
-        call: |run, _, args| Box::pin(comment(run, args)),
+        call: |run, env, args| Box::pin(comment(run, env, args)),
     },
 ];
 
@@ -67,8 +68,7 @@ impl ExecutionContext {
             && !stored.is_empty()
         {
             for (_, comment) in stored {
-                let [oid, text] = values::<2>(&comment)?;
-                let row = vec![oid, Datum::Oid(PG_LARGEOBJECT), Datum::Int4(0), text];
+                let row = description(&comment)?;
                 held.add_row(&row, 0)?;
                 rows.push(row);
             }
@@ -76,6 +76,32 @@ impl ExecutionContext {
         }
         Ok(&known.get_or_init(|| (rows, held)).0)
     }
+
+    /// The same for some of them.
+    pub(crate) async fn comments_on_large_objects(&self, oids: Vec<Oid>) -> SqlResult<Vec<Row>> {
+        let keys = Vec::from_iter(
+            oids.into_iter()
+                .map(|oid| row_key(comments(), &[Datum::Oid(oid)])),
+        );
+        let (mut rows, mut held) = (Vec::new(), self.memory.hold());
+        let (mut rest, mut fetch) = (keys.as_slice(), Fetch::new());
+        while let Some(keys) = fetch.next(&mut rest) {
+            let found = self.reader().get(keys.to_vec(), false).await?;
+            fetch.learn(found.iter().flatten());
+            for comment in found.iter().flatten() {
+                let row = description(comment)?;
+                held.add_row(&row, 0)?;
+                rows.push(row);
+            }
+        }
+        Ok(rows)
+    }
+}
+
+/// The row of `pg_description` for a stored comment.
+fn description(stored: &[u8]) -> SqlResult<Row> {
+    let [oid, text] = values::<2>(stored)?;
+    Ok(vec![oid, Datum::Oid(PG_LARGEOBJECT), Datum::Int4(0), text])
 }
 
 /// The first argument, the number of a role.
@@ -103,7 +129,10 @@ async fn acl(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Dat
     Ok(Datum::array(Oid::ACLITEM, items.collect()))
 }
 
-async fn comment(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Datum> {
+async fn comment(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    if !env.catalog.has_large_object_comments() {
+        return Ok(Datum::Null);
+    }
     let found = run.reader().get(vec![row_key(comments(), args)], false).await?;
     match found.into_iter().flatten().next() {
         Some(stored) => values::<2>(&stored).map(|[_, text]| text),

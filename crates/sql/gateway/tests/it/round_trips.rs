@@ -203,6 +203,25 @@ async fn long_values_are_read_for_many_rows_at_once() {
 }
 
 #[tokio::test]
+async fn comments_are_read_from_the_store_only_for_large_objects() {
+    async fn calls(database: &mut Database, filter: &str) -> usize {
+        let query = format!("DO 'BEGIN PERFORM FROM pg_description WHERE {filter}; END'");
+        database.run(&query).await;
+        database.run(&query).await.0
+    }
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let database = &mut Database::on(&cluster);
+    let none = calls(database, "false").await;
+    assert_eq!(calls(database, "objoid = 7").await, none);
+    assert_eq!(calls(database, "true").await, none);
+    database
+        .run("DO 'BEGIN PERFORM lo_create(7); END'; COMMENT ON LARGE OBJECT 7 IS 'seven'")
+        .await;
+    assert_eq!(calls(database, "classoid = ''pg_class''::regclass").await, none);
+    assert_eq!(calls(database, "objoid = 7").await, none + 1);
+}
+
+#[tokio::test]
 async fn foreign_keys_with_many_parents_read_concurrently() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let mut database = Database::on(&cluster);

@@ -66,6 +66,9 @@ pub struct Schema {
     /// The old and new names of the roles that were last renamed here, if it is `pg_catalog`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub renamed_roles: Vec<(String, String)>,
+    /// Whether a large object of the database has ever had a comment, if it is `pg_catalog`.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub has_large_object_comments: bool,
     /// Whether this is the tombstone of a built-in schema, which exists unless it has one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_dropped: bool,

@@ -10,6 +10,8 @@ pub struct SystemScan {
     pub relation: &'static Relation,
     /// Which of its rows. `None`: all.
     pub lookup: Option<Box<SystemLookup>>,
+    /// Whether its rows include the comments on large objects, which only the store has.
+    pub has_large_objects: bool,
 }
 
 /// A condition on a key of a system relation.

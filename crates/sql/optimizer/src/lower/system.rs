@@ -18,7 +18,14 @@ impl Lowering<'_> {
         columns: Vec<ColumnId>,
         conditions: &mut Vec<Expr>,
     ) -> SqlResult<(Lowered, bool)> {
-        let scan = |lookup| Plan::System(SystemScan { relation, lookup });
+        let has_large_objects = system_keys::wants_large_objects(relation, &columns, conditions);
+        let scan = |lookup| {
+            Plan::System(SystemScan {
+                relation,
+                lookup,
+                has_large_objects,
+            })
+        };
         let best = system_keys::best(relation, &columns, &Vec::from_iter(&*conditions));
         let Some(best) = best.filter(|_| self.estimator.is_optimizing) else {
             return Ok((Lowered::new(scan(None), columns), false));

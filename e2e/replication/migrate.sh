@@ -58,13 +58,14 @@ denied() {
 # What would fail or behave differently is reported before anything is copied.
 part_report() {
     sql "$from" -c 'CREATE ROLE clerk' -c 'CREATE ROLE office ROLE clerk'
-    sql "$owner" --file "$here/findings.sql"
+    sql "$owner" --file "$here/findings.sql" -c 'GRANT ALL ON post TO team'
     migrate 1
     says 'problem: .*role "office" does not exist' 'problem: .*\(id\)=\(7\) of public.visit.*visit_url_idx' \
         'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
-        'unsupported: table modern' 'unsupported: .*public.part .*unlogged' 'note: .*collation de-DE' \
+        'unsupported: the column words of public.post .*stems' 'unsupported: table modern' \
+        'note: .*has version 15' 'note: .*MAINTAIN' 'unsupported: .*public.part .*unlogged' 'note: .*collation de-DE' \
         'unsupported: routine public.in_'{trigger,loop,sql,dynamic,temporary,catalog,syntax,overload}
-    omits '(problem|unsupported): .*(harmless|stems|public.short|tagged_tags_idx|curve_points_key)'
+    omits '(problem|unsupported): .*(harmless|public.short|tagged_tags_idx|curve_points_key)'
     expect "$from" 'SELECT count(*) FROM pg_publication' 0
     expect "$through" "SELECT to_regclass('visit') IS NULL" t
 
@@ -73,9 +74,11 @@ part_report() {
         -c "DELETE FROM film $(grep -o 'WHERE .*' "$dir/migrate.log")"
     migrate 0 --skip-unsupported
     says 'unsupported: membership of clerk in office' 'note: .*TimeZone = Asia/Tokyo'
+    omits 'privileges of team'
     follow_advice
     sql "$from" -c 'ALTER DATABASE report SET default_transaction_read_only = on'
     migrate 0 --cutover
+    sql "$through" -c "UPDATE post SET words = to_tsvector('english', body)"
     alike "SELECT id FROM post WHERE words @@ to_tsquery('english', 'added')" 'SHOW TimeZone' \
         "SELECT has_table_privilege('clerk', 'visit', 'SELECT')"
 }
@@ -150,15 +153,15 @@ part_generated() {
     alike 'TABLE t'
 }
 
-# The target must have version 18, and is created so. Then the schemas of 18 move.
+# A missing target is created with version 18, which takes the schemas and the stems of 18.
 part_newer() {
     sql "$owner" --file "$here/../../crates/sql/gateway/tests/formats/version-18.sql" \
-        -c 'ALTER TABLE room DROP pillows, REPLICA IDENTITY FULL'
-    sql "$meridian_server/postgres" -c 'DROP DATABASE newer' -c 'CREATE DATABASE newer'
-    migrate 1
-    says 'problem: .*has version 15'
+        -c 'ALTER TABLE room DROP pillows, REPLICA IDENTITY FULL' \
+        -c "CREATE TABLE post AS SELECT 1 AS id, to_tsvector('english', 'added') AS words" \
+        -c 'ALTER TABLE post ADD PRIMARY KEY (id)' -c 'GRANT ALL ON post TO team'
     sql "$meridian_server/postgres" -c 'DROP DATABASE newer'
     migrate 0
+    omits 'stems|has version|MAINTAIN'
     migrate 0 --cutover
     alike 'TABLE room ORDER BY id' "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint
         WHERE connamespace = 'public'::regnamespace ORDER BY 1"
@@ -320,13 +323,13 @@ sql "$source_server" -c "ALTER ROLE shop PASSWORD 'it''s:secret'" -c "ALTER ROLE
 for part in "${parts[@]}"; do
     began=$SECONDS
     from="$source_server dbname=$part" owner="service=source dbname=$part" through=$meridian_server/$part
-    locale=
+    locale= version=18
     if [[ $part == report ]]; then
         locale="TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de-DE'"
-        through=$meridian_server/renamed
+        through=$meridian_server/renamed version=15
     fi
     sql "$source_server" -c "CREATE DATABASE $part OWNER shop $locale"
-    sql "$meridian_server/postgres" -c "CREATE DATABASE ${through##*/} meridian.postgres_version = 18"
+    sql "$meridian_server/postgres" -c "CREATE DATABASE ${through##*/} meridian.postgres_version = $version"
     "part_$part"
     echo "ok: $part, in $((SECONDS - began)) s"
 done

@@ -138,10 +138,11 @@ impl<'a> Migration<'a> {
         let Self {
             source, target, args, ..
         } = self;
-        let reader = Reader::new(source, args.no_owner).await?;
+        let reader = Reader::new(source, target, args.no_owner).await?;
         let theirs = reader.read(source).await?;
         let relations = Relation::of_source(source).await?;
         let mut findings = check::source(source).await?;
+        findings.extend(check::older_target(source, target).await?);
         findings.extend(check::subscription(target, &self.connection()).await?);
         target.run("BEGIN").await?;
         if !self.create_schema(&mut findings).await? {
@@ -190,8 +191,7 @@ impl<'a> Migration<'a> {
         let Self {
             source, target, args, ..
         } = self;
-        let mut problems = check::target(target, args.data_only).await?;
-        problems.extend(version::mismatch(source, target, args));
+        let problems = check::target(target, args.data_only).await?;
         if !problems.is_empty() {
             findings.extend(problems);
             return Ok(false);
@@ -211,8 +211,9 @@ impl<'a> Migration<'a> {
         };
         let from = source.row("SELECT current_database()").await?;
         let to = target.row("SELECT current_database()").await?;
+        let moves_maintain = version::moves_maintain(source, target);
         let statements: Vec<_> = dumped
-            .filter_map(|statement| dump::adapted(statement, from.text(0), to.text(0)))
+            .filter_map(|statement| dump::adapted(statement, from.text(0), to.text(0), moves_maintain))
             .collect();
         findings.extend(check::create(target, &statements, args.no_owner).await?);
         Ok(true)

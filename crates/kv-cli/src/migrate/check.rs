@@ -83,6 +83,29 @@ pub(super) fn version(major: u32) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The notes about a target whose version is below the one that suits the source.
+pub(super) async fn older_target(source: &Server, target: &Server) -> Result<Vec<Finding>, Failure> {
+    let (theirs, ours, wanted) = (source.version(), target.version(), super::version::wanted(source));
+    if ours >= wanted {
+        return Ok(Vec::new());
+    }
+    let mut notes = vec![Finding::note(
+        format!("the source is PostgreSQL {theirs}, but the database in Meridian has version {ours}"),
+        format!(
+            "version {wanted} is closer to it: name a new database with --to, and this command creates it so"
+        ),
+    )];
+    let granted = "SELECT 1 FROM pg_class, aclexplode(CASE WHEN cardinality(relacl) > 0 THEN relacl END)
+        WHERE privilege_type = 'MAINTAIN' AND grantee <> relowner LIMIT 1";
+    if !source.query(granted).await?.is_empty() {
+        notes.push(Finding::note(
+            format!("the privilege MAINTAIN is not copied into a database of version {ours}"),
+            "grant it again, or run ANALYZE, REINDEX and REFRESH as the owner",
+        ));
+    }
+    Ok(notes)
+}
+
 pub(super) async fn source(source: &Server) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     for row in source.query(include_str!("check/source.sql")).await? {

@@ -130,7 +130,7 @@ async fn compare_definitions(migration: &Migration<'_>, state: &mut State) -> Re
     let Migration {
         source, target, args, ..
     } = migration;
-    let reader = Reader::new(source, state.omits_owners || args.no_owner).await?;
+    let reader = Reader::new(source, target, state.omits_owners || args.no_owner).await?;
     let (theirs, mut ours) = try_join(reader.read(source), reader.read(target)).await?;
     let servers = surroundings::server_settings(source).await?;
     suspension::anticipate(&mut state.suspended, &theirs, &mut ours);

@@ -29,12 +29,17 @@ pub(super) type Definitions = BTreeMap<String, String>;
 pub(super) struct Reader {
     /// An array with the roles that have privileges in the source. `None`: roles are not moved.
     roles: Option<String>,
+    compares_maintain: bool,
 }
 
 impl Reader {
-    pub async fn new(source: &Server, omits_owners: bool) -> Result<Self, Failure> {
+    pub async fn new(source: &Server, target: &Server, omits_owners: bool) -> Result<Self, Failure> {
+        let compares_maintain = super::version::moves_maintain(source, target);
         if omits_owners {
-            return Ok(Self { roles: None });
+            return Ok(Self {
+                roles: None,
+                compares_maintain,
+            });
         }
         let query = format!(
             "WITH RECURSIVE users (oid) AS (
@@ -43,11 +48,15 @@ impl Reader {
             SELECT ARRAY(SELECT rolname FROM pg_roles JOIN users USING (oid) WHERE rolname !~ '^pg_')"
         );
         let roles = Some(literal(source.row(&query).await?.text(0)));
-        Ok(Self { roles })
+        Ok(Self {
+            roles,
+            compares_maintain,
+        })
     }
 
     pub async fn read(&self, server: &Server) -> Result<Definitions, Failure> {
-        let mut all = by_name(server, include_str!("definitions.sql")).await?;
+        let query = include_str!("definitions.sql").replace("$1::bool", &self.compares_maintain.to_string());
+        let mut all = by_name(server, &query).await?;
         match &self.roles {
             Some(roles) => {
                 let query = include_str!("roles.sql").replace("($1::", &format!("({roles}::"));

@@ -55,8 +55,8 @@ SELECT format('privileges of %s on %s',
     string_agg(privilege_type || CASE WHEN is_grantable THEN ' WITH GRANT OPTION' ELSE '' END, ', '
         ORDER BY privilege_type COLLATE "C", is_grantable)
 FROM owned, aclexplode(CASE WHEN cardinality(acl) > 0 THEN acl END)
--- Only since PostgreSQL 17 do owners show that they have MAINTAIN.
-WHERE privilege_type <> 'MAINTAIN' OR grantee <> grantor GROUP BY title, grantee
+-- The parameter says whether both databases have MAINTAIN.
+WHERE privilege_type <> 'MAINTAIN' OR $1::bool AND grantee <> grantor GROUP BY title, grantee
 UNION ALL
 SELECT 'connection limit of the database', datconnlimit::text FROM own_database
 UNION ALL

@@ -63,7 +63,12 @@ pub(super) async fn schema(
 
 /// Makes a statement fit Meridian's existing database. `from` and `to`: the names of the source's
 /// database and of that one.
-pub(super) fn adapted(mut statement: Statement, from: &str, to: &str) -> Option<Statement> {
+pub(super) fn adapted(
+    mut statement: Statement,
+    from: &str,
+    to: &str,
+    moves_maintain: bool,
+) -> Option<Statement> {
     let Statement { object, text } = &mut statement;
     if text.starts_with("CREATE DATABASE ") {
         return None;
@@ -81,6 +86,16 @@ pub(super) fn adapted(mut statement: Statement, from: &str, to: &str) -> Option<
         {
             text.replace_range(at..at + form.len(), &format!(" DATABASE {} ", identifier(to)));
         }
+    }
+    // The other privileges of the list must be granted or revoked all the same. The report has a
+    // note about this one.
+    if !moves_maintain && (object.starts_with("acl ") || object.starts_with("default acl ")) {
+        let parts = text.split('"').enumerate().map(|(at, part)| match at % 2 {
+            0 if part.contains(" MAINTAIN ON ") => None,
+            0 => Some(part.replace(",MAINTAIN", "").replace(" MAINTAIN,", " ")),
+            _ => Some(part.to_owned()),
+        });
+        *text = parts.collect::<Option<Vec<_>>>()?.join("\"");
     }
     Some(statement)
 }

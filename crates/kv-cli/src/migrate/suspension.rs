@@ -47,7 +47,7 @@ pub(super) async fn suspend(source: &Server, target: &Server, state: &mut State)
     if found.is_empty() {
         return Ok(());
     }
-    let definitions = Reader::new(source, true).await?.read(source).await?;
+    let definitions = Reader::new(source, target, true).await?.read(source).await?;
     for row in found {
         let name = row.text(0);
         target.run(row.text(2)).await?;

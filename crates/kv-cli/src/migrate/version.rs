@@ -4,7 +4,6 @@ use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_types::version::OPTION;
 
 use super::Migrate;
-use super::check::Finding;
 use super::server::{Server, identifier};
 use crate::failure::Failure;
 use crate::shell::remark;
@@ -12,8 +11,8 @@ use crate::shell::remark;
 /// The database that every cluster has.
 const FIRST: &str = "meridian";
 
-/// The version of a database that can take those of a source.
-fn wanted(source: &Server) -> u32 {
+/// The version that suits a source best.
+pub(super) fn wanted(source: &Server) -> u32 {
     if source.version() > 15 { 18 } else { 15 }
 }
 
@@ -41,14 +40,7 @@ pub(super) async fn target(source: &Server, address: &Conninfo, args: &Migrate) 
     Server::target(address).await
 }
 
-/// The problem of a target that is too old for the source's dump. With `--data-only`, the schema
-/// is the user's own.
-pub(super) fn mismatch(source: &Server, target: &Server, args: &Migrate) -> Option<Finding> {
-    let (theirs, ours) = (source.version(), target.version());
-    (ours < wanted(source) && !args.data_only).then(|| {
-        Finding::problem(
-            format!("the source is PostgreSQL {theirs}, but the database in Meridian has version {ours}"),
-            format!("name a new database with --to, or run in Meridian: CREATE DATABASE … {OPTION} = 18"),
-        )
-    })
+/// Whether both databases have the privilege MAINTAIN. Otherwise `GRANT ALL` means more in one.
+pub(super) fn moves_maintain(source: &Server, target: &Server) -> bool {
+    source.version().min(target.version()) >= 17
 }

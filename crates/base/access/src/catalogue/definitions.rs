@@ -1,7 +1,8 @@
 //! Users and roles as SQL defines them: one kind of thing, with further attributes.
 //!
 //! A role that can log in is a user. Permissions on keys and on the cluster reach only the users
-//! who are direct members of a role that cannot log in. Other memberships count only in SQL.
+//! who are direct members of a role that cannot log in, and who inherit from it or may become it.
+//! Other memberships count only in SQL.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,6 +95,14 @@ pub struct Membership {
     pub refuses_set: bool,
 }
 
+impl Membership {
+    /// Whether the member neither inherits from the role nor may become it. `is_noinherit`: the
+    /// attribute of the member.
+    fn gives_nothing(&self, is_noinherit: bool) -> bool {
+        self.refuses_set && !self.inherit.unwrap_or(!is_noinherit)
+    }
+}
+
 /// Everything about a user or role.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Definition {
@@ -137,7 +146,14 @@ impl Extension {
         for user in record.users.iter().filter_map(|stored| stored.user.as_ref()) {
             if let Some(attributes) = self.attributes.get_mut(&user.name) {
                 let is_kept = |role: &String| user.roles.contains(role) || !roles.contains(role);
-                attributes.memberships.retain(|of| is_kept(&of.role));
+                let is_noinherit = attributes.is_noinherit;
+                attributes.memberships.retain_mut(|of| {
+                    // Only kv-cli lists such a role, and its grant is a full one.
+                    if of.gives_nothing(is_noinherit) && user.roles.contains(&of.role) {
+                        (of.inherit, of.refuses_set) = (None, false);
+                    }
+                    of.gives_nothing(is_noinherit) || is_kept(&of.role)
+                });
             }
         }
         for role in &record.roles {
@@ -237,7 +253,10 @@ impl Catalogue {
                 password::check_verifier(&attributes.verifier)?;
             }
             if can_login {
-                let roles = attributes.memberships.iter().map(|of| &of.role);
+                let memberships = attributes.memberships.iter();
+                let roles = memberships
+                    .filter(|of| !of.gives_nothing(attributes.is_noinherit))
+                    .map(|of| &of.role);
                 let user = User {
                     name: name.clone(),
                     permissions,
@@ -297,5 +316,17 @@ mod tests {
         assert_eq!(catalogue.definitions()["a"].attributes, attributes);
         assert_eq!(catalogue.stored().unwrap().1, STORED);
         assert_eq!(AccessRecord::decode(STORED).unwrap().users.len(), 1);
+    }
+
+    #[test]
+    fn the_options_of_a_membership_keep_their_stored_form() {
+        let stored: &[u8] = b"\x0a\x01r\xe0\x01\x00\xe8\x01\x01";
+        let membership = Membership {
+            role: "r".to_owned(),
+            inherit: Some(false),
+            refuses_set: true,
+            ..Membership::default()
+        };
+        assert_eq!(Membership::decode(stored).unwrap(), membership);
     }
 }

@@ -150,6 +150,35 @@ async fn only_administrators_hand_on_permissions_of_the_cluster() {
 }
 
 #[tokio::test]
+async fn a_member_that_neither_inherits_nor_may_set_gets_no_keys() {
+    let cluster = Secured::open(&["ann", "bob"]).await;
+    cluster.change(AccessChange::AddRole("readers".to_owned()));
+    cluster.change(read_all(grant::To::Role("readers".to_owned())));
+    cluster.store_users().await;
+    let admin = cluster.connect(0, "admin").await;
+    let grants = "GRANT readers TO ann WITH INHERIT FALSE, SET FALSE; GRANT readers TO bob WITH SET FALSE";
+    expect(&[(&admin, grants, "")]).await;
+    cluster.load_users().await;
+    assert_eq!(
+        ["ann", "bob"].map(|user| reads_keys(&cluster, user)),
+        [false, true]
+    );
+
+    // The membership outlasts other changes by kv-cli, whose own grant is a full one.
+    let state = "SELECT pg_has_role('ann', 'readers', 'MEMBER'), pg_has_role('ann', 'readers', 'SET')";
+    let grant = AccessChange::Grant(Grant {
+        to: Some(grant::To::User("ann".to_owned())),
+        what: Some(grant::What::MemberOf("readers".to_owned())),
+    });
+    for (change, expected, reads) in [(add_user("dan"), "t|f", false), (grant, "t|t", true)] {
+        cluster.change(change);
+        cluster.store_users().await;
+        expect(&[(&admin, state, expected)]).await;
+        assert_eq!(reads_keys(&cluster, "ann"), reads);
+    }
+}
+
+#[tokio::test]
 async fn a_session_loses_a_role_that_is_revoked() {
     let cluster = Secured::open(&["ann"]).await;
     cluster.store_users().await;

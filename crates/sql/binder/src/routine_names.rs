@@ -113,6 +113,7 @@ impl Binder<'_> {
         let is_built_in = self.builtins.functions.named(&name.name).iter().any(|found| {
             name.schema.as_ref().is_none_or(|schema| schema == found.schema)
                 && !found.is_internal
+                && found.is_listed_in(self.catalog)
                 && !crate::calls::is_relocatable(found.name)
                 && types.is_none_or(|types| types == found.args)
         });

@@ -1,6 +1,6 @@
 //! The text forms of `regclass`, `regtype` and the other object identifier types.
 
-use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
@@ -117,12 +117,19 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
 }
 
 /// The OIDs, names and argument types of what a value of this type can name.
-fn callables(ty: Oid) -> Box<dyn Iterator<Item = (Oid, &'static str, &'static [Oid])>> {
+fn callables(
+    catalog: &Catalog,
+    ty: Oid,
+) -> Box<dyn Iterator<Item = (Oid, &'static str, &'static [Oid])> + '_> {
     match ty {
         Oid::REGOPER | Oid::REGOPERATOR => {
             Box::new(super::operators::all().map(|found| (Oid(found.id.0), found.name, found.args)))
         }
-        _ => Box::new(super::procedures::all().map(|found| (Oid(found.id.0), found.name, found.args))),
+        _ => Box::new(
+            super::procedures::all()
+                .filter(move |found| found.is_listed_in(catalog))
+                .map(|found| (Oid(found.id.0), found.name, found.args)),
+        ),
     }
 }
 
@@ -134,8 +141,8 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
     let name = names::parse(name)?;
     let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
     let is_wanted = |args: &[Oid]| wanted.as_ref().is_none_or(|wanted| wanted == args);
-    let built_in =
-        callables(ty).filter(|(_, known, args)| is_searched && *known == name.name && is_wanted(args));
+    let built_in = callables(lookup.catalog, ty)
+        .filter(|(_, known, args)| is_searched && *known == name.name && is_wanted(args));
     let mut routines = match ty {
         Oid::REGPROC | Oid::REGPROCEDURE => names::binder(lookup).visible_routines(&name)?,
         _ => {
@@ -255,7 +262,7 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
             })
         }
         _ => {
-            let (_, name, args) = callables(ty).find(|(known, ..)| *known == oid)?;
+            let (_, name, args) = callables(&env.catalog, ty).find(|(known, ..)| *known == oid)?;
             let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);
             let shown = if is_operator {
                 name.to_owned()
@@ -263,7 +270,8 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
                 quoted(env, name)
             };
             if matches!(ty, Oid::REGPROC | Oid::REGOPER) {
-                let is_overloaded = callables(ty).any(|(other, known, _)| known == name && other != oid);
+                let is_overloaded =
+                    callables(&env.catalog, ty).any(|(other, known, _)| known == name && other != oid);
                 return Some(if is_overloaded {
                     format!("pg_catalog.{shown}")
                 } else {

@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::Object;
-use meridian_sql_ir::privileges::{Privilege, may, refusal, require};
+use meridian_sql_ir::privileges::{Privilege, may, owns, refusal, require};
 use meridian_sql_parser::ast::{self, LockMode as Mode};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -100,7 +100,14 @@ impl Binder<'_> {
         any_of: &[Privilege],
         found: &mut Vec<Oid>,
     ) -> SqlResult<()> {
-        let is_held = |privilege: &Privilege| may(&self.context.roles, user, object, *privilege);
+        let roles = &self.context.roles;
+        // In version 15 an owner cannot give up MAINTAIN, so that must not stand in for the others.
+        let is_implied = |privilege: Privilege| {
+            privilege == Privilege::Maintain
+                && !self.catalog.postgres_version().is_18()
+                && owns(roles, user, object)
+        };
+        let is_held = |privilege: &Privilege| may(roles, user, object, *privilege) && !is_implied(*privilege);
         if let Some(first) = any_of.first().filter(|_| !any_of.iter().any(is_held)) {
             require(self.context, user, object, *first)?;
         }

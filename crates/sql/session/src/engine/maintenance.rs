@@ -10,7 +10,7 @@ use meridian_sql_binder::Found;
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{Object, Table};
-use meridian_sql_ir::privileges::{Privilege, Protected, may, refusal, require_maintain, require_owner};
+use meridian_sql_ir::privileges::{Protected, refusal, require_maintain, require_owner};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
@@ -297,7 +297,7 @@ fn partition_targets<'f>(frame: &'f Frame, target: &Target) -> Vec<(&'f str, Tar
 /// Whether the user has MAINTAIN on an object, or owns its database.
 fn may_maintain(frame: &Frame, object: &Object) -> bool {
     let (roles, user) = (&frame.env.context.roles, &frame.env.context.user);
-    may(roles, user, object, Privilege::Maintain)
+    require_maintain(&frame.env.context, object).is_ok()
         || Protected::database(&frame.env.catalog.database).is_owned_by(roles, user)
 }
 

@@ -41,6 +41,10 @@ impl Binder<'_> {
                 let row = self.star_reference(table, location)?;
                 self.attribute_call(name, row, location)?.ok_or(error)
             }
+            // It is no keyword here, so that columns keep that name.
+            Err(error) if error.code == state::UNDEFINED_COLUMN && name == "system_user" => {
+                Err(SqlError::unsupported("the function system_user"))
+            }
             Err(error) => Err(error),
         }
     }

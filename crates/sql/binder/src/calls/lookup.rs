@@ -237,6 +237,10 @@ impl Binder<'_> {
         {
             return SqlError::unsupported(format!("the function {bare}"));
         }
+        if matches!(bare, "min" | "max") && matches!(args.values.as_slice(), [value] if value.ty.oid.is_row())
+        {
+            return SqlError::unsupported(format!("the function {bare}(record)"));
+        }
         let call = self.shown_call(name, args);
         match why {
             NoMatch::Undefined => SqlError::new(state::UNDEFINED_FUNCTION, format!("function {call} does not exist"))

@@ -78,6 +78,23 @@ async fn routines_of_users_precede_newer_built_in_ones() {
 }
 
 #[tokio::test]
+async fn what_is_missing_is_refused_by_its_name() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    for text in [
+        "SELECT system_user",
+        "SELECT min(ROW(1, 2))",
+        "TABLE pg_wait_events",
+    ] {
+        assert_eq!(
+            code(&client, text).await,
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn copy_skips_rows_with_unreadable_values() {
     let server = Server::open().await;
     let client = server.connect().await;

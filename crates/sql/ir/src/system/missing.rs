@@ -3,9 +3,10 @@
 use meridian_sql_types::SqlError;
 
 const IN_PG_CATALOG: &str = "\
-    pg_backend_memory_contexts pg_config pg_shmem_allocations pg_stat_progress_analyze \
-    pg_stat_recovery_prefetch pg_stat_xact_all_tables pg_stat_xact_sys_tables \
-    pg_stat_xact_user_tables pg_statistic pg_timezone_abbrevs";
+    pg_backend_memory_contexts pg_config pg_shmem_allocations pg_shmem_allocations_numa \
+    pg_stat_progress_analyze pg_stat_recovery_prefetch pg_stat_xact_all_tables \
+    pg_stat_xact_sys_tables pg_stat_xact_user_tables pg_statistic pg_timezone_abbrevs \
+    pg_wait_events";
 
 const IN_INFORMATION_SCHEMA: &str = "\
     check_constraint_routine_usage data_type_privileges role_udt_grants routine_column_usage \

@@ -117,11 +117,12 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
 }
 
 /// The built-in objects that a value of this type can name.
-fn callables(ty: Oid) -> std::slice::Iter<'static, Member> {
-    match ty {
-        Oid::REGOPER | Oid::REGOPERATOR => super::operators::members().iter(),
-        _ => super::procedures::members().iter(),
-    }
+fn callables(catalog: &Catalog, ty: Oid) -> impl Iterator<Item = &'static Member> {
+    let all = match ty {
+        Oid::REGOPER | Oid::REGOPERATOR => super::operators::members(),
+        _ => super::procedures::members(),
+    };
+    all.iter().filter(move |member| member.function.is_listed_in(catalog))
 }
 
 /// Whether one of these schemas has a built-in function or operator.
@@ -140,7 +141,7 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
     let name = names::parse(name)?;
     let schemas = names::schemas(lookup, &name)?;
     let is_wanted = |args: &[Oid]| wanted.as_ref().is_none_or(|wanted| wanted == args);
-    let built_in = callables(ty).filter(|it| {
+    let built_in = callables(lookup.catalog, ty).filter(|it| {
         it.function.name == name.name && is_wanted(it.function.args) && is_found(it, lookup.catalog, &schemas)
     });
     let mut routines = match ty {
@@ -272,7 +273,7 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
             })
         }
         _ => {
-            let member = callables(ty).find(|member| member.function.id.0 == oid.0)?;
+            let member = callables(&env.catalog, ty).find(|member| member.function.id.0 == oid.0)?;
             let (name, args) = (member.function.name, member.function.args);
             let path = names::with_catalog(search_path(env), &env.context);
             let schema = quoted(env, env.catalog.schema_name(member.schema(&env.catalog)?));
@@ -289,7 +290,7 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
                     && is_found(other, &env.catalog, &path)
             };
             let shown =
-                match is_found(member, &env.catalog, &path) && !(is_bare && callables(ty).any(is_rival)) {
+                match is_found(member, &env.catalog, &path) && !(is_bare && callables(&env.catalog, ty).any(is_rival)) {
                     true => shown,
                     false => format!("{schema}.{shown}"),
                 };

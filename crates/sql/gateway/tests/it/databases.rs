@@ -76,6 +76,19 @@ async fn databases_have_tables_of_their_own() {
 }
 
 #[tokio::test]
+async fn a_lock_keeps_a_database_unless_the_drop_is_forced() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    rows(&first, "CREATE DATABASE shop").await;
+    let shop = server.try_connect("shop").await.unwrap();
+    rows(&shop, "SELECT pg_advisory_lock(1)").await;
+    assert_eq!(code(&first, "DROP DATABASE shop").await, SqlState::OBJECT_IN_USE);
+    rows(&shop, "SELECT 1").await;
+    rows(&first, "DROP DATABASE shop WITH (FORCE)").await;
+    assert!(server.try_connect("shop").await.is_err());
+}
+
+#[tokio::test]
 async fn a_dropped_database_leaves_nothing() {
     let server = Server::open().await;
     let first = server.connect().await;

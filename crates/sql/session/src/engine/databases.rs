@@ -14,10 +14,10 @@ use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::{Catalog, Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Protected, require_member};
-use meridian_sql_ir::store::{Attempts, Begin, Transaction};
+use meridian_sql_ir::store::{Attempts, Begin, CommitOptions, Transaction};
 use meridian_sql_parser::ast;
 use meridian_sql_transaction::{listed_layers, logged};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
 
@@ -31,8 +31,10 @@ use crate::syntax::redacted;
 
 /// How often a change is tried while others change databases, too.
 const ATTEMPTS: usize = 100;
-/// The pause after the drop of a database has lost against the fold of one of its layers.
-const FOLD_WAIT_MS: u64 = 100;
+/// The pause after the drop of a database has lost against a lock, or the fold of a layer.
+const PAUSE_MS: u64 = 100;
+/// How many such pauses a drop grants the holders of locks. PostgreSQL also waits five seconds.
+const LOCK_PAUSES: usize = 50;
 /// Another name of the first database, to which the scripts of `pg_dumpall` connect.
 const TEMPLATE: &str = "template1";
 
@@ -178,6 +180,7 @@ impl Engines {
 }
 
 /// A change of the databases.
+#[derive(Clone, Copy)]
 enum Change<'a> {
     /// An empty one.
     Create(&'a Database),
@@ -261,7 +264,7 @@ impl EngineSession {
         drop: &ast::DropDatabase,
         statement: &Statement,
     ) -> SqlResult<()> {
-        // Other sessions never keep a database from being dropped. Without FORCE, they stay open.
+        // Only their locks let other sessions keep a database. Without FORCE, they stay open.
         let ast::DropDatabase {
             name,
             if_exists,
@@ -276,6 +279,11 @@ impl EngineSession {
             if_exists,
             context: &context,
         };
+        if *force {
+            // Their locks would refuse the commit, so the sessions end before it.
+            let allowed = Box::pin(engine.try_out(change));
+            engine.monitor.drop_by_force(&context, name, allowed).await?;
+        }
         let dropped = Box::pin(engine.change_databases(change, &context, statement));
         let existed = match *force {
             true => engine.monitor.drop_by_force(&context, name, dropped).await?,
@@ -290,13 +298,21 @@ impl EngineSession {
 }
 
 impl Engine {
+    /// Applies a change, and takes it back.
+    async fn try_out(&self, change: Change<'_>) -> SqlResult<bool> {
+        let txn = self.store.begin(Begin::default()).await?;
+        let applied = change.apply(&*txn).await;
+        txn.rollback().await;
+        applied
+    }
+
     async fn change_databases(
         &self,
         change: Change<'_>,
         context: &Context,
         statement: &Statement,
     ) -> SqlResult<bool> {
-        let mut attempts = Attempts::at_most(ATTEMPTS);
+        let (mut attempts, mut pauses) = (Attempts::at_most(ATTEMPTS), 0);
         loop {
             let txn = self.store.begin(attempts.begin).await?;
             let applied = change.apply(&*txn).await;
@@ -305,10 +321,29 @@ impl Engine {
                 return applied;
             }
             Removals::check(&*txn, &*txn, context, 0, |_| false).await?;
+            if let (Change::Drop { .. }, Some(validation)) = (change, txn.validation()) {
+                validation.set_commit_options(CommitOptions {
+                    fails_if_locked: true,
+                    ..CommitOptions::default()
+                });
+            }
             match recorded(context, &[redacted(statement)], txn.commit()).await {
                 // A fold outlives the sessions of its database, but it ends.
                 Err(error) if error.is_refusal() && self.drops_layer(&change).await? => {
-                    self.store.sleep(FOLD_WAIT_MS).await;
+                    self.store.sleep(PAUSE_MS).await;
+                }
+                Err(error)
+                    if let (Change::Drop { name, .. }, Some(Refusal::Locked(_))) =
+                        (change, error.refusal()) =>
+                {
+                    if pauses == LOCK_PAUSES {
+                        let what = format!("database \"{name}\" is being accessed by other users");
+                        return Err(SqlError::new(state::OBJECT_IN_USE, what)
+                            .detail("A session holds a lock in it.")
+                            .hint("End that session, or use WITH (FORCE)."));
+                    }
+                    pauses += 1;
+                    self.store.sleep(PAUSE_MS).await;
                 }
                 Err(error) if attempts.retry_after(&error) => {}
                 result => return result.map(|()| true),

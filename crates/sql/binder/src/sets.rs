@@ -14,9 +14,12 @@ use crate::query::{Ordered, column_location, value_of};
 use crate::scope::{Range, Scope, ScopeColumn};
 use crate::select_list::Item;
 
+/// How often the equality of rows may change in one chain. Each change makes the plan deeper.
+const MAX_EQUALITIES: usize = 100;
+
 impl Binder<'_> {
-    /// Types are resolved for two operands at a time, from the left. As long as they stay the
-    /// same, the operands become inputs of one operator.
+    /// Types and collations are resolved for two operands at a time, from the left. As long as the
+    /// types and the equality stay the same, the operands become inputs of one operator.
     pub(crate) fn set_operation(
         &mut self,
         operator: SetOperation,
@@ -24,6 +27,7 @@ impl Binder<'_> {
         operands: &[ast::Query],
     ) -> SqlResult<Query> {
         let mut inputs: Vec<Query> = Vec::with_capacity(operands.len());
+        let (is_compared, mut equalities) = (operator != SetOperation::Union || !all, 0);
         for written in operands {
             let mut right = self.set_operand(written)?;
             if let Some(left) = inputs.first() {
@@ -40,9 +44,28 @@ impl Binder<'_> {
                 }
                 self.convert_all(&mut right, &types, written)?;
             }
+            // A literal has a collation only once it has its type.
+            if is_compared && self.changes_equality(&inputs, &right)? {
+                equalities += 1;
+                if equalities > MAX_EQUALITIES {
+                    let what = format!("so long a {} with a nondeterministic collation", operator.name());
+                    return Err(SqlError::unsupported(what).hint("Give all operands the same collation."));
+                }
+                inputs = vec![self.combined(operator, all, inputs)?];
+            }
             inputs.push(right);
         }
         self.combined(operator, all, inputs)
+    }
+
+    /// Whether several operands and the next one differ in their nondeterministic collations.
+    fn changes_equality(&self, inputs: &[Query], next: &Query) -> SqlResult<bool> {
+        let [first, .., last] = inputs else {
+            return Ok(false);
+        };
+        let of = |query: &Query| self.collated_columns(&query.columns, true);
+        let own = of(next)?;
+        Ok(of(first)? != own || of(last)? != own)
     }
 
     pub(crate) fn set_operand(&mut self, written: &ast::Query) -> SqlResult<Query> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use meridian_sql_ir::catalog::ForeignKey;
+use meridian_sql_ir::catalog::{ForeignKey, KeyForm};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{Conditions, KeyMatch, PartitionTest};
 use meridian_sql_types::Datum;
@@ -17,7 +17,10 @@ impl Search<'_> {
     fn conditions(&self) -> Conditions {
         let searchable = self.searchable();
         let tests = self.key.columns.iter().enumerate().filter_map(|(at, id)| {
-            let position = self.child.position(*id).filter(|_| searchable.contains(id))?;
+            // Under a nondeterministic collation, a referring value may have other bytes.
+            let form = self.types.and_then(|types| types.form(at));
+            let is_known = searchable.contains(id) && form.is_none_or(KeyForm::is_deterministic);
+            let position = self.child.position(*id).filter(|_| is_known)?;
             let ty = self.child.columns.get(position)?.ty;
             let values = self.wanted.iter().filter_map(|values| values.get(at).cloned());
             let array = Expr::constant(Datum::array(ty.oid, values.collect()), ty.oid.array()?);

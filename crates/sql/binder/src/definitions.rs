@@ -26,7 +26,7 @@ use meridian_sql_ir::catalog::{
 };
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{Query, QueryColumn};
-use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
+use meridian_sql_parser::{Options, ast, legacy, parse_expression, parse_query};
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
@@ -198,6 +198,15 @@ pub fn parse_stored(text: &str) -> SqlResult<ast::Expr> {
     match is_legacy_definition(text) {
         true => legacy::expression(text),
         false => parse_expression(text),
+    }
+}
+
+/// How the statements of routines are read: with the default settings, but with escapes that mean
+/// what they do in the encoding of the database.
+pub fn body_options(context: &Context) -> Options {
+    Options {
+        is_sql_ascii: context.client_encoding.is_unconverted(),
+        ..Options::default()
     }
 }
 

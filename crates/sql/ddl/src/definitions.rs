@@ -113,7 +113,7 @@ pub fn follow_renames(before: &Catalog, renamed: Catalog) -> SqlResult<Catalog> 
     let changes = Changes::among(&before.differences(&renamed), before, &renamed);
     let context = Arc::new(Context {
         database: before.database.name.clone(),
-        ..Context::default()
+        ..before.database.context()
     });
     let mut rewriter = Rewriter {
         before,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_binder::definitions::body_options;
 use meridian_sql_binder::{Binder, Found, is_polymorphic};
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Basis, Catalog, Routine};
@@ -179,8 +180,7 @@ pub(super) fn compile(
     };
     let options = Options {
         standard_conforming_strings: binder.context.settings.is_on("standard_conforming_strings"),
-        is_sql_ascii: binder.context.client_encoding.is_unconverted(),
-        ..Options::default()
+        ..body_options(binder.context)
     };
     let compile = || {
         // Only DO can be that long: every node must be able to compile a stored routine.

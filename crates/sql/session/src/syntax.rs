@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use meridian_sql_binder::definitions::body_options;
 pub use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_parser::{Fingerprint, Options, Parsed, Reservation, parse_reserved, without_passwords};
-use meridian_sql_types::SqlResult;
 pub(crate) use meridian_sql_types::keywords::quote_identifier as quoted;
-use meridian_sql_types::memory::Budget;
 use meridian_sql_types::session::{Prepared, Statement, StatementKind};
+use meridian_sql_types::{Context, SqlResult};
 
 use crate::engine::CachedPlans;
 
@@ -30,18 +30,23 @@ struct Syntax {
 
 /// Splits a text into its statements, as with the default settings.
 pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
+    parse_with(text, Options::default())
+}
+
+/// The same with these options.
+pub(crate) fn parse_with(text: &str, options: Options) -> SqlResult<Vec<Arc<Statement>>> {
     let shared: Arc<str> = text.into();
-    let parsed = meridian_sql_parser::parse(text)?.into_iter();
+    let parsed = meridian_sql_parser::parse_with(text, options)?.into_iter();
     Ok(parsed
-        .map(|parsed| Arc::new(of_parsed(shared.clone(), parsed, Options::default())))
+        .map(|parsed| Arc::new(of_parsed(shared.clone(), parsed, options)))
         .collect())
 }
 
-/// The same for a text of any length for which the budget has room.
-pub(crate) fn parse_within(text: &str, budget: &Arc<Budget>) -> SqlResult<Vec<Arc<Statement>>> {
-    let options = Options::default();
-    let Some(reserved) = Reservation::if_needed(text, options, budget)? else {
-        return parse(text);
+/// The same for a routine's text of any length for which the session's budget has room.
+pub(crate) fn parse_within(text: &str, context: &Context) -> SqlResult<Vec<Arc<Statement>>> {
+    let options = body_options(context);
+    let Some(reserved) = Reservation::if_needed(text, options, &context.memory)? else {
+        return parse_with(text, options);
     };
     let (parsed, held) = parse_reserved(text, options, reserved)?;
     let (shared, held) = (Arc::<str>::from(text), Arc::new(held));

@@ -21,7 +21,7 @@ impl<'a> Binder<'a> {
         text: &str,
         is_return: bool,
     ) -> SqlResult<(Definition<'a>, Query)> {
-        let parsed = meridian_sql_parser::parse(text)?
+        let parsed = meridian_sql_parser::parse_with(text, super::body_options(self.context))?
             .pop()
             .map(|parsed| parsed.statement);
         let Some(Statement::Dml(statement)) = parsed else {

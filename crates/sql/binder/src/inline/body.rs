@@ -43,7 +43,7 @@ pub(super) fn is_candidate(routine: &Routine) -> bool {
 }
 
 /// The body of a routine, if that is one query.
-fn only_query(routine: &Routine) -> Option<Box<ast::Query>> {
+fn only_query(routine: &Routine, context: &Context) -> Option<Box<ast::Query>> {
     let text = match routine
         .standard_body
         .as_ref()
@@ -53,7 +53,7 @@ fn only_query(routine: &Routine) -> Option<Box<ast::Query>> {
         Some([(text, _)]) => text,
         Some(_) => return None,
     };
-    let mut all = meridian_sql_parser::parse(text).ok()?;
+    let mut all = meridian_sql_parser::parse_with(text, crate::definitions::body_options(context)).ok()?;
     match all.pop()?.statement {
         ast::Statement::Dml(ast::Dml::Query(query)) if all.is_empty() => Some(query),
         _ => None,
@@ -68,7 +68,7 @@ impl Inliner<'_, '_> {
             return None;
         }
         self.bound_bodies += 1;
-        let query = only_query(routine)?;
+        let query = only_query(routine, self.binder.context)?;
         let is_expression = matches!(&query.body, ast::QueryBody::Select(select) if select.from.is_empty());
         if !routine.returns_set && !is_expression {
             return None;

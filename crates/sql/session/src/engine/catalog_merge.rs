@@ -272,7 +272,7 @@ pub(super) fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
         database: catalog.database.name.clone(),
         // The definitions of temporary objects bind only in their session.
         temporary_schema: Some(object.schema()).filter(|schema| catalog.is_temporary_schema(*schema)),
-        ..Context::default()
+        ..catalog.database.context()
     };
     let env = Env::new(Arc::new(context), catalog.clone());
     needed_objects(&env, object)

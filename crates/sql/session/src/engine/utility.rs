@@ -227,7 +227,7 @@ impl Issuer<'_> {
             session.infer_types(&given.statement, &given.parameters).await?
         } else {
             // An evicted statement is found by its exact place in the text, which a body lacks.
-            let parsed = crate::syntax::parse_within(&own.text, &frame.env.context.memory)?;
+            let parsed = crate::syntax::parse_within(&own.text, &frame.env.context)?;
             let exact = parsed.iter().find(|found| found.source.start >= own.source.start);
             let given = frame.given_statement(exact.unwrap_or(own), prepare)?;
             let Frame { env, search_path, .. } = &frame;

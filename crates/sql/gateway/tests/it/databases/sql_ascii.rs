@@ -41,6 +41,14 @@ async fn any_bytes_come_back_and_count_as_bytes() {
     rows(&raw, "CREATE INDEX CONCURRENTLY ON file ((name::bytea))").await;
     let query = r"SET enable_seqscan = off; SELECT length(name) FROM file WHERE name::bytea = '\x636166e9'";
     assert_eq!(rows(&raw, query).await, ["4"]);
+    // Escapes stand for bytes in the bodies of routines, too.
+    let routines = r"CREATE FUNCTION quoted() RETURNS text LANGUAGE sql AS $$ SELECT E'\xc3\xa9' $$;
+        CREATE FUNCTION called() RETURNS text LANGUAGE sql AS $$ SELECT 1; SELECT E'\xff' $$;
+        CREATE FUNCTION unquoted() RETURNS text RETURN E'\xfe';
+        CREATE FUNCTION dynamic(OUT s text) LANGUAGE plpgsql AS $$ BEGIN EXECUTE $q$SELECT E'\xfd'$q$ INTO s; END $$";
+    rows(&raw, routines).await;
+    let query = "SELECT length(quoted()), (called() || unquoted() || dynamic())::bytea";
+    assert_eq!(rows(&raw, query).await, [r"2|\xfffefd"]);
     // A client in UTF-8 gets only what is valid there.
     rows(&raw, "SET client_encoding = 'UTF8'").await;
     assert_eq!(

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_binder::definitions::body_options;
 use meridian_sql_ir::catalog::Basis;
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::logical::Plan;
@@ -123,7 +124,7 @@ impl Template {
 
 /// Binds a normalized text, and returns the types of its parameters too.
 fn bind(text: &str, given: &[Oid], env: &Env) -> SqlResult<(Bound, Vec<Oid>)> {
-    let parsed = meridian_sql_parser::parse(text)?;
+    let parsed = meridian_sql_parser::parse_with(text, body_options(&env.context))?;
     let body = parsed.first().and_then(|parsed| Plannable::of(&parsed.statement));
     let body = body.ok_or_else(|| SqlError::internal("a normalized text has no statement"))?;
     let path = search_path_of(&env.context, &env.catalog);

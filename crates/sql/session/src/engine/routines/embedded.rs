@@ -77,8 +77,11 @@ impl plpgsql::Statement for Embedded {
 
 impl Embedded {
     /// The statements of a stored body.
-    pub(super) fn parse(text: &str) -> SqlResult<Vec<Self>> {
-        Ok(syntax::parse(text)?.into_iter().map(Self::of).collect())
+    pub(super) fn parse(text: &str, options: Options) -> SqlResult<Vec<Self>> {
+        Ok(syntax::parse_with(text, options)?
+            .into_iter()
+            .map(Self::of)
+            .collect())
     }
 
     pub(super) fn of(statement: Arc<Statement>) -> Self {

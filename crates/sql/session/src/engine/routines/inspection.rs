@@ -86,7 +86,7 @@ fn defects(routine: &Arc<Routine>, env: &Env) -> SqlResult<Vec<Defect>> {
     if routine.language == Language::PlPgSql {
         return plpgsql::inspect(routine, &binder, describe);
     }
-    let statements = sql::statements(routine)?;
+    let statements = sql::statements(routine, &env.context)?;
     let utilities = statements
         .iter()
         .filter_map(Embedded::tree)

@@ -53,7 +53,7 @@ impl plpgsql::Spi for Spi {
     }
 
     fn parse_dynamic(&self, text: &str) -> SqlResult<Vec<Embedded>> {
-        let statements = syntax::parse_within(text, &self.base.memory)?;
+        let statements = syntax::parse_within(text, &self.base)?;
         Ok(statements.into_iter().map(Embedded::of).collect())
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
+use meridian_sql_binder::definitions::body_options;
 use meridian_sql_binder::{Binder, Checks, Inputs, is_polymorphic};
 use meridian_sql_executor::Output;
 use meridian_sql_ir::catalog::{Catalog, Routine};
@@ -31,13 +32,14 @@ enum Form {
     Fields,
 }
 
-pub(super) fn statements(routine: &Routine) -> SqlResult<Vec<Embedded>> {
+pub(super) fn statements(routine: &Routine, context: &Context) -> SqlResult<Vec<Embedded>> {
+    let options = body_options(context);
     let Some(body) = &routine.standard_body else {
-        return Embedded::parse(&routine.body);
+        return Embedded::parse(&routine.body, options);
     };
     let mut all = Vec::new();
     for (text, _) in &body.statements {
-        all.extend(Embedded::parse(text)?);
+        all.extend(Embedded::parse(text, options)?);
     }
     Ok(all)
 }
@@ -52,7 +54,7 @@ pub(crate) fn check(routine: &Arc<Routine>, catalog: &Catalog, context: &Context
         meridian_sql_pg_catalog::binder(catalog, &context, &search_path, text, Vec::new())
             .checking(Checks::Names)
     };
-    let all = statements(routine)?;
+    let all = statements(routine, &context)?;
     if routine.types().any(is_polymorphic) {
         return Ok(());
     }
@@ -140,7 +142,7 @@ pub(super) async fn call(
     let compiled = spi.compiled(routine, &callee.parameters)?;
     let all = match compiled.sql.get() {
         Some(all) => all,
-        None => statements(routine).map(|all| compiled.sql.get_or_init(|| all))?,
+        None => statements(routine, &spi.base).map(|all| compiled.sql.get_or_init(|| all))?,
     };
     let inputs = Inputs::new(callee, args);
     let is_void = callee.result == Oid::VOID;

@@ -5,7 +5,7 @@
 //! data packet: encrypted( random prefix, perhaps compressed( literal packet ), SHA-1 of all that )
 //! ```
 
-use std::io::{Read, Write};
+use std::io::{self, BufReader, Read, Write};
 
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, ZlibDecoder};
@@ -36,6 +36,8 @@ const PREFIX: usize = BLOCK + 2;
 const ZEROS: Block = [0; BLOCK];
 /// So many bytes are compressed or expanded between two interrupt points.
 const PIECE_BYTES: usize = 4_096;
+/// So many compressed bytes are read between two interrupt points.
+const DEFLATED_BYTES: usize = 1_024;
 
 /// What a message says.
 pub(super) struct Content {
@@ -241,12 +243,23 @@ fn decrypted(cipher: &Aes, tag: u8, body: &[u8]) -> SqlResult<Vec<u8>> {
     Ok(data)
 }
 
+/// The input of a decoder, with interrupt points: empty blocks take long and give no output.
+struct Deflated<'a>(&'a [u8]);
+
+impl Read for Deflated<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        interrupt::tick(16 * out.len());
+        self.0.read(out)
+    }
+}
+
 /// The contents of a compressed packet, which may be a thousand times as long as it.
 fn expanded(body: &[u8], counted: &mut Scratch<'_>) -> SqlResult<Vec<u8>> {
+    let input = |rest| BufReader::with_capacity(DEFLATED_BYTES, Deflated(rest));
     let mut reader: Box<dyn Read + '_> = match body {
         [0, rest @ ..] => Box::new(rest),
-        [1, rest @ ..] => Box::new(DeflateDecoder::new(rest)),
-        [2, rest @ ..] => Box::new(ZlibDecoder::new(rest)),
+        [1, rest @ ..] => Box::new(DeflateDecoder::new(input(rest))),
+        [2, rest @ ..] => Box::new(ZlibDecoder::new(input(rest))),
         _ => return Err(corrupt()),
     };
     let (mut all, mut piece) = (Vec::new(), [0; PIECE_BYTES]);

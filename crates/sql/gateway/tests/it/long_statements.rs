@@ -103,6 +103,23 @@ async fn timeouts_need_no_other_thread() {
     assert_eq!(answer(&client, ENDLESS).await, "error 25P04");
 }
 
+#[tokio::test]
+async fn a_compressed_message_without_contents_is_interrupted() {
+    // It consists of empty blocks. CBC over a block of zeros and the text gives the mask of CFB.
+    let setup = r"CREATE EXTENSION pgcrypto; CREATE TABLE sealed AS
+        SELECT '\xc30404070002d2ff' || int4send(n + 1) || '\x01' || substr(varbit_send(bits # mask), 5) AS m
+        FROM decode(repeat('00', 18) || 'a301' || repeat('0208208000', 60000) || '0300d314', 'hex') covered,
+            byteacat(covered, digest(covered, 'sha1')) plain, length(plain) n,
+            encrypt(decode(repeat('00', 16), 'hex') || plain, substr(digest('k', 'sha1'), 1, 16), 'aes') cbc,
+            CAST(('x' || encode(plain, 'hex')) AS varbit) bits,
+            CAST(('x' || encode(substr(cbc, 1, n), 'hex')) AS varbit) mask";
+    let server = Server::open().await;
+    rows(&server.connect().await, setup).await;
+    let client = server.connect_with("options='-c statement_timeout=300'").await;
+    let decrypt = "SELECT pgp_sym_decrypt(m, 'k') FROM sealed";
+    assert_eq!(answer(&client, decrypt).await, "error 57014");
+}
+
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn memory_that_is_not_accounted_for_has_a_limit() {

@@ -141,17 +141,25 @@ fn options_of(args: &[Datum]) -> SqlResult<Options> {
     Options::parse(args.get(2).and_then(Datum::as_text).unwrap_or_default())
 }
 
+/// An empty one would protect nothing. It usually comes from a setting that was never made.
+fn passphrase_of(args: &[Datum]) -> SqlResult<&str> {
+    match text(args, 1)? {
+        "" => Err(failure("Illegal argument to function").hint("The key must not be empty.")),
+        passphrase => Ok(passphrase),
+    }
+}
+
 fn seal(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (bytes, is_text) = match args.first() {
         Some(Datum::Text(plain)) => (plain.as_bytes(), true),
         _ => (&bytea(args, 0)?[..], false),
     };
-    let sealed = message::seal(context, bytes, is_text, text(args, 1)?, &options_of(args)?)?;
+    let sealed = message::seal(context, bytes, is_text, passphrase_of(args)?, &options_of(args)?)?;
     Ok(Datum::Bytea(sealed.into()))
 }
 
 fn open(context: &Context, args: &[Datum]) -> SqlResult<Content> {
-    message::open(context, bytea(args, 0)?, text(args, 1)?, &options_of(args)?)
+    message::open(context, bytea(args, 0)?, passphrase_of(args)?, &options_of(args)?)
 }
 
 fn open_bytes(context: &Context, args: &[Datum]) -> SqlResult<Datum> {

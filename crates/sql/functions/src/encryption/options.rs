@@ -68,7 +68,7 @@ impl Options {
             "sess-key" => self.has_session_key = number(u8::MAX)? != 0,
             "unicode-mode" => self.is_unicode = number(u8::MAX)? != 0,
             "s2k-mode" if number(3)? != 2 => self.key_mode = number(3)?,
-            "s2k-count" => {
+            "s2k-count" if self.key_mode == 3 => {
                 let count = value
                     .parse::<usize>()
                     .ok()

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_functions::extensions;
 use meridian_sql_ir::catalog::routine::{Mode, Parameter};
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Callee, Expr, Fields, Kind};
@@ -215,6 +216,16 @@ impl Binder<'_> {
     ) -> SqlResult<Result<Option<Match>, NoMatch>> {
         let schemas = self.routine_schemas(name)?;
         let path_position = |schema: Oid| schemas.iter().position(|known| *known == schema);
+        // The functions of an extension are found in any schema, but outside their own they must
+        // not compete with routines that can take the call.
+        let extension = extensions::of_function(&name.name);
+        let home = extension.and_then(|(extension, _)| self.catalog.extension_schema(extension));
+        if !built_in.is_empty() && home.is_some_and(|home| path_position(home).is_none()) {
+            match self.choose_routine(name, &[], args, with_outputs)? {
+                Err(NoMatch::Undefined) => {}
+                found => return Ok(found),
+            }
+        }
         // Of those with the same types, the one with the lowest rank hides the others.
         let mut ranked = Vec::new();
         let is_everywhere = is_relocatable(&name.name) && name.name != "gen_random_uuid";

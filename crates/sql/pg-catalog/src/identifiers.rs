@@ -162,7 +162,15 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
         }
     };
     routines.retain(|found| is_wanted(&found.input_types()));
+    // As in a call, a routine hides the function of an extension that has its arguments.
+    let is_hidden = |member: &Member| {
+        let has_twin = routines
+            .iter()
+            .any(|found| found.input_types() == member.function.args);
+        member.extension.is_some() && !member.function.is_operator && has_twin
+    };
     let mut found = built_in
+        .filter(|member| !is_hidden(member))
         .map(|member| Oid(member.function.id.0))
         .chain(routines.iter().map(|found| found.oid));
     let kind = if matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) {

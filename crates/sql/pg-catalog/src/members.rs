@@ -20,7 +20,7 @@ const PG_PROC: Oid = Oid(1255);
 /// A built-in function or operator, and what it belongs to.
 pub(super) struct Member {
     pub(super) function: &'static Descriptor,
-    extension: Option<&'static str>,
+    pub(super) extension: Option<&'static str>,
     /// Whether it is in `pg_catalog` while its extension is not installed.
     pub(super) is_always_there: bool,
 }

@@ -60,6 +60,15 @@ async fn huge_numerics_heed_the_timeout() {
 }
 
 #[tokio::test]
+async fn a_routine_is_not_taken_for_its_twin_in_an_extension() {
+    let script = "
+        a: CREATE FUNCTION armor(bytea) RETURNS text RETURN 'own'; CREATE EXTENSION pgcrypto
+        a: REVOKE ALL ON FUNCTION armor(bytea) FROM PUBLIC
+        a: SELECT armor('a'), has_function_privilege('public', 'armor(bytea)', 'EXECUTE') => own|f";
+    Nodes::open().await.run(script).await;
+}
+
+#[tokio::test]
 async fn missing_functions_of_extensions_are_not_taken_for_misspelt() {
     let script = "
         a: SELECT soundex('a') => error 42883

@@ -49,13 +49,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         tablespaces_streamed: int8,
     },
     relation! {
-        PG_CATALOG.pg_stat_progress_analyze = 12297;
-        empty;
-        pid: int4, datid: oid, datname: name, relid: oid, phase: text, sample_blks_total: int8,
-        sample_blks_scanned: int8, ext_stats_total: int8, ext_stats_computed: int8,
-        child_tables_total: int8, child_tables_done: int8, current_child_table_relid: oid,
-    },
-    relation! {
         PG_CATALOG.pg_stat_progress_cluster = 12307;
         empty;
         pid: int4, datid: oid, datname: name, relid: oid, command: text, phase: text,

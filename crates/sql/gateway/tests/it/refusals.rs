@@ -60,6 +60,12 @@ async fn huge_numerics_heed_the_timeout() {
 }
 
 #[tokio::test]
+async fn no_empty_view_says_that_no_table_is_being_analyzed() {
+    let script = "a: TABLE pg_stat_progress_analyze => error 0A000";
+    Nodes::open().await.run(script).await;
+}
+
+#[tokio::test]
 async fn a_routine_is_not_taken_for_its_twin_in_an_extension() {
     let script = "
         a: CREATE FUNCTION armor(bytea) RETURNS text RETURN 'own'; CREATE EXTENSION pgcrypto

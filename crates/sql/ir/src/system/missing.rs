@@ -3,7 +3,7 @@
 use meridian_sql_types::SqlError;
 
 const IN_PG_CATALOG: &str = "\
-    pg_backend_memory_contexts pg_config pg_shmem_allocations \
+    pg_backend_memory_contexts pg_config pg_shmem_allocations pg_stat_progress_analyze \
     pg_stat_recovery_prefetch pg_stat_xact_all_tables pg_stat_xact_sys_tables \
     pg_stat_xact_user_tables pg_statistic";
 

@@ -122,7 +122,8 @@ fn callables(catalog: &Catalog, ty: Oid) -> impl Iterator<Item = &'static Member
         Oid::REGOPER | Oid::REGOPERATOR => super::operators::members(),
         _ => super::procedures::members(),
     };
-    all.iter().filter(move |member| member.function.is_listed_in(catalog))
+    all.iter()
+        .filter(move |member| member.function.is_listed_in(catalog))
 }
 
 /// Whether one of these schemas has a built-in function or operator.
@@ -297,11 +298,12 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
                     && other.function.id.0 != oid.0
                     && is_found(other, &env.catalog, &path)
             };
-            let shown =
-                match is_found(member, &env.catalog, &path) && !(is_bare && callables(&env.catalog, ty).any(is_rival)) {
-                    true => shown,
-                    false => format!("{schema}.{shown}"),
-                };
+            let shown = match is_found(member, &env.catalog, &path)
+                && !(is_bare && callables(&env.catalog, ty).any(is_rival))
+            {
+                true => shown,
+                false => format!("{schema}.{shown}"),
+            };
             if is_bare {
                 return Some(shown);
             }

@@ -178,7 +178,7 @@ impl Binder<'_> {
                 if omits_nulls { "_strict" } else { "" },
             ],
         };
-        let name = QualifiedName::new(Some("pg_catalog"), &name.concat());
+        let name = QualifiedName::new(Some("pg_catalog"), name.concat());
         self.apply(&name, Arguments::positional(values), others, location)
     }
 

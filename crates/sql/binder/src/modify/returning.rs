@@ -100,7 +100,7 @@ impl Binder<'_> {
 
     fn row_version(&mut self, target: &Target, versions: &Versions, is_old: bool) -> SqlResult<Range> {
         let ids = match &versions.old {
-            _ if !is_old => Some(&versions.written).filter(|_| !versions.is_deleted),
+            _ if !is_old => (!versions.is_deleted).then_some(&versions.written),
             Old::Columns(ids) => Some(ids),
             Old::Missing => None,
             Old::Lost => {

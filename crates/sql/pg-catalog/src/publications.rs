@@ -6,7 +6,7 @@ use meridian_sql_functions::Rows;
 use meridian_sql_ir::catalog::{
     Catalog, Event, Object, PG_CATALOG, Publication, Selection, Table, unknown_publication,
 };
-use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
@@ -21,6 +21,7 @@ use super::views::inspector;
 pub(super) const PG_PUBLICATION: Oid = Oid(6104);
 pub(super) const PG_PUBLICATION_REL: Oid = Oid(6106);
 const PG_PUBLICATION_NAMESPACE: Oid = Oid(6237);
+const TEXTS: Oid = Oid(1009);
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -58,7 +59,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         pubname: name = &publication.name,
         schemaname: name = env.catalog.schema_name(table.schema),
         tablename: name = &table.name,
-        attnames: name_array = column_names(table, publication.selection_for(table)),
+        attnames: name_array = column_names(&env.catalog, table, publication.selection_for(table)),
         rowfilter: text = condition(env, publication.selection_for(table))
             .map(|text| expressions::shown(env, Some(table), &text, None, false)),
     },
@@ -75,6 +76,18 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         ],
         tables,
     ),
+    Descriptor::catalog_set(
+        "pg_get_publication_tables",
+        &[TEXTS],
+        &[
+            ("pubid", Oid::OID),
+            ("relid", Oid::OID),
+            ("attrs", Oid::INT2VECTOR),
+            ("qual", Oid::TEXT),
+        ],
+        tables_of_several,
+    )
+    .newer(),
     Descriptor::catalog(
         "pg_get_replica_identity_index",
         &[Oid::REGCLASS],
@@ -128,8 +141,19 @@ fn column_list(selection: Option<&Selection>) -> Option<Vec<u32>> {
     Some(selection?.columns.clone()).filter(|ids| !ids.is_empty())
 }
 
-fn column_names(table: &Table, selection: Option<&Selection>) -> Vec<String> {
+/// The ids of the columns that are sent. Version 18 lists them even if the publication does not,
+/// because its subscribers would otherwise copy the generated ones too.
+fn sent_columns(catalog: &Catalog, table: &Table, selection: Option<&Selection>) -> Option<Vec<u32>> {
     let list = column_list(selection);
+    if list.is_some() || !catalog.postgres_version().is_18() {
+        return list;
+    }
+    let sent = table.visible().filter(|column| column.generated.is_none());
+    Some(sent.map(|column| column.id).collect())
+}
+
+fn column_names(catalog: &Catalog, table: &Table, selection: Option<&Selection>) -> Vec<String> {
+    let list = sent_columns(catalog, table, selection);
     let sent = table
         .visible()
         .filter(|column| list.as_ref().is_none_or(|ids| ids.contains(&column.id)));
@@ -190,16 +214,50 @@ fn tables(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
         .publication(name)
         .ok_or_else(|| unknown_publication(name))?;
     let tables = env.catalog.published_tables(publication).into_iter();
-    let rows = tables.map(|table| {
-        let selection = publication.selection_for(table);
-        let columns = Value::<List<i16, 21, 0>>::datum(column_list(selection));
-        vec![
-            Datum::Oid(table.oid),
-            columns,
-            text_or_null(condition(env, selection)),
-        ]
-    });
+    let rows = tables.map(|table| table_row(env, publication, table));
     Ok(rows_of(rows.collect()))
+}
+
+/// The form that subscribers call from PostgreSQL 16 on. It leaves out the partitions whose changes
+/// one of the publications sends as those of an ancestor.
+fn tables_of_several(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
+    let names = match args {
+        [Datum::Array(array)] => &array.values[..],
+        _ => args,
+    };
+    let mut all = Vec::new();
+    for name in names.iter().filter_map(Datum::as_text) {
+        let publication = env
+            .catalog
+            .publication(name)
+            .ok_or_else(|| unknown_publication(name))?;
+        let tables = env.catalog.published_tables(publication).into_iter();
+        all.extend(tables.map(|table| (publication, table)));
+    }
+    let listed = BTreeSet::from_iter(all.iter().map(|(_, table)| table.oid));
+    let mut rows = Vec::new();
+    for (publication, table) in all {
+        if !env
+            .catalog
+            .ancestors(table)
+            .any(|above| listed.contains(&above.oid))
+        {
+            let mut row = table_row(env, publication, table);
+            row.insert(0, Datum::Oid(publication.oid));
+            rows.push(row);
+        }
+    }
+    Ok(rows_of(rows))
+}
+
+/// A published table with its columns and its row filter.
+fn table_row(env: &Env, publication: &Publication, table: &Table) -> Row {
+    let selection = publication.selection_for(table);
+    vec![
+        Datum::Oid(table.oid),
+        Value::<List<i16, 21, 0>>::datum(sent_columns(&env.catalog, table, selection)),
+        text_or_null(condition(env, selection)),
+    ]
 }
 
 fn identity_index(env: &Env, args: &[Datum]) -> SqlResult<Datum> {

@@ -115,3 +115,23 @@ async fn copy_skips_rows_with_unreadable_values() {
     }
     assert_eq!(rows(&client, "TABLE t ORDER BY n").await, ["1|a", "4|d"]);
 }
+
+#[tokio::test]
+async fn a_subscriber_of_version_18_finds_its_tables_and_columns() {
+    let server = Server::open().await;
+    rows(&server.connect().await, CREATE).await;
+    let shop = server.try_connect("shop").await.unwrap();
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, g int GENERATED ALWAYS AS (id * 2) STORED, a text);
+        CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id);
+        CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1);
+        CREATE PUBLICATION plain FOR TABLE t, p1;
+        CREATE PUBLICATION root FOR TABLE t (id, a), p WITH (publish_via_partition_root)";
+    rows(&shop, setup).await;
+    let tables = "SELECT DISTINCT c.relname, gpt.attrs FROM pg_class c JOIN (
+            SELECT (pg_get_publication_tables(VARIADIC array_agg(pubname::text))).* FROM pg_publication
+        ) gpt ON gpt.relid = c.oid ORDER BY 1";
+    assert_eq!(rows(&shop, tables).await, ["p|1", "t|1 3"]);
+    let columns = "SELECT attrs FROM pg_get_publication_tables('plain') WHERE relid = 't'::regclass;
+        SELECT attnames FROM pg_publication_tables WHERE pubname = 'plain' AND tablename = 't'";
+    assert_eq!(rows(&shop, columns).await, ["1 3", "{id,a}"]);
+}

@@ -30,6 +30,7 @@ impl Output {
                 }
                 // They allow messages for which there is no cause: transactions are read only
                 // after their commit, and `pg_logical_emit_message` does not exist.
+                ("streaming", Some("parallel")) => {}
                 ("streaming" | "messages", value) => _ = is_on(name, value)?,
                 ("binary", value) => is_binary = is_on(name, value)?,
                 ("two_phase", value) if !is_on(name, value)? => {}
@@ -42,8 +43,8 @@ impl Output {
             }
         }
         // The later versions only add such messages.
-        if !(1..=3).contains(&version) {
-            let what = format!("client sent proto_version={version} but we only support protocols 1 to 3");
+        if !(1..=4).contains(&version) {
+            let what = format!("client sent proto_version={version} but we only support protocols 1 to 4");
             return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
         }
         let publications = publications.ok_or_else(|| invalid("publication_names parameter missing"))?;
@@ -72,10 +73,12 @@ mod tests {
     fn options_without_their_effect_are_refused() {
         assert_eq!(with("binary", "false").unwrap(), ["a", "B"]);
         assert!(with("streaming", "on").is_ok());
+        assert!(with("streaming", "parallel").is_ok());
+        assert!(with("proto_version", "4").is_ok());
         for (name, value, code) in [
             ("two_phase", "true", "0A000"),
             ("origin", "none", "0A000"),
-            ("proto_version", "4", "0A000"),
+            ("proto_version", "5", "0A000"),
             ("publication_names", "", "22023"),
             ("other", "1", "22023"),
         ] {

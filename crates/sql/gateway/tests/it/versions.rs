@@ -135,3 +135,16 @@ async fn a_subscriber_of_version_18_finds_its_tables_and_columns() {
         SELECT attnames FROM pg_publication_tables WHERE pubname = 'plain' AND tablename = 't'";
     assert_eq!(rows(&shop, columns).await, ["1 3", "{id,a}"]);
 }
+
+#[tokio::test]
+async fn the_line_of_a_refused_row_counts_the_skipped_ones() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t (n int CHECK (n < 100))").await;
+    let statement = "COPY t FROM STDIN (ON_ERROR ignore)";
+    let mut sink = pin!(client.copy_in::<_, Bytes>(statement).await.unwrap());
+    sink.send(Bytes::from_static(b"1\nx\ny\n200\nz\n")).await.unwrap();
+    let error = sink.finish().await.unwrap_err();
+    let context = error.as_db_error().unwrap().where_().unwrap();
+    assert!(context.starts_with("COPY t, line 4"), "{context}");
+}

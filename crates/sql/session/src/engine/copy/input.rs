@@ -259,7 +259,15 @@ impl CopyIn {
         let header = u64::from(self.format.header != Header::Absent);
         match self.frame.run.refused_row.lock().take() {
             Some(at) if !self.has_filter => {
-                error.within(&self.position_of(header + self.given + at as u64 + 1))
+                let kept = header + self.given + at as u64 + 1;
+                let line = match &self.format.skipping {
+                    Some(skipping) => skipping.line_of(kept),
+                    None => Some(kept),
+                };
+                match line {
+                    Some(line) => error.within(&self.position_of(line)),
+                    None => error,
+                }
             }
             _ => error,
         }

@@ -2,12 +2,17 @@
 
 use meridian_sql_types::{SqlError, SqlResult};
 
+/// So many skipped lines are remembered, which bounds the memory.
+const MAX_LINES: usize = 65_536;
+
 /// The options, and what they have caused so far.
 #[derive(Clone, Debug)]
 pub(super) struct Skipping {
     limit: Option<u64>,
     verbosity: Verbosity,
     skipped: u64,
+    /// The numbers of the first skipped lines, in ascending order.
+    lines: Vec<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +46,7 @@ impl Skipping {
                 limit,
                 verbosity,
                 skipped: 0,
+                lines: Vec::new(),
             })),
             None | Some("stop") if limit.is_none() => Ok(None),
             None | Some("stop") => Err(SqlError::invalid_value(
@@ -58,6 +64,9 @@ impl Skipping {
     /// Counts a row, and returns the notice that it gets.
     pub(super) fn skip(&mut self, line: u64, column: &str) -> SqlResult<Option<SqlError>> {
         self.skipped += 1;
+        if self.lines.len() < MAX_LINES {
+            self.lines.push(line);
+        }
         if let Some(limit) = self.limit.filter(|limit| self.skipped > *limit) {
             return Err(SqlError::invalid_text(format!(
                 "skipped more than REJECT_LIMIT ({limit}) rows due to data type incompatibility"
@@ -68,6 +77,19 @@ impl Skipping {
                 "skipping row due to data type incompatibility at line {line} for column \"{column}\""
             ))
         }))
+    }
+
+    /// The number of the line that is number `kept` among those that were not skipped. `None`: too
+    /// many were skipped before it.
+    pub(super) fn line_of(&self, kept: u64) -> Option<u64> {
+        let mut line = kept;
+        for skipped in &self.lines {
+            if *skipped > line {
+                return Some(line);
+            }
+            line += 1;
+        }
+        (self.lines.len() < MAX_LINES).then_some(line)
     }
 
     /// The notice at the end of the data.

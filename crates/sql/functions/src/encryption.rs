@@ -7,6 +7,9 @@ mod options;
 mod packets;
 mod passphrase;
 
+use std::borrow::Cow;
+
+use meridian_sql_types::charset::raw;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -141,25 +144,35 @@ fn options_of(args: &[Datum]) -> SqlResult<Options> {
     Options::parse(args.get(2).and_then(Datum::as_text).unwrap_or_default())
 }
 
+/// The bytes of a text in the encoding of its database.
+fn encoded<'a>(context: &Context, text: &'a str) -> Cow<'a, [u8]> {
+    match context.client_encoding.is_unconverted() {
+        true => raw::bytes(text),
+        false => Cow::Borrowed(text.as_bytes()),
+    }
+}
+
 /// An empty one would protect nothing. It usually comes from a setting that was never made.
-fn passphrase_of(args: &[Datum]) -> SqlResult<&str> {
+fn passphrase_of<'a>(context: &Context, args: &'a [Datum]) -> SqlResult<Cow<'a, [u8]>> {
     match text(args, 1)? {
         "" => Err(failure("Illegal argument to function").hint("The key must not be empty.")),
-        passphrase => Ok(passphrase),
+        passphrase => Ok(encoded(context, passphrase)),
     }
 }
 
 fn seal(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (bytes, is_text) = match args.first() {
-        Some(Datum::Text(plain)) => (plain.as_bytes(), true),
-        _ => (&bytea(args, 0)?[..], false),
+        Some(Datum::Text(plain)) => (encoded(context, plain), true),
+        _ => (Cow::Borrowed(&bytea(args, 0)?[..]), false),
     };
-    let sealed = message::seal(context, bytes, is_text, passphrase_of(args)?, &options_of(args)?)?;
+    let passphrase = passphrase_of(context, args)?;
+    let sealed = message::seal(context, &bytes, is_text, &passphrase, &options_of(args)?)?;
     Ok(Datum::Bytea(sealed.into()))
 }
 
 fn open(context: &Context, args: &[Datum]) -> SqlResult<Content> {
-    message::open(context, bytea(args, 0)?, passphrase_of(args)?, &options_of(args)?)
+    let passphrase = passphrase_of(context, args)?;
+    message::open(context, bytea(args, 0)?, &passphrase, &options_of(args)?)
 }
 
 fn open_bytes(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -171,9 +184,11 @@ fn open_text(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     if !is_text {
         return Err(failure("Not text data").hint("Use pgp_sym_decrypt_bytea."));
     }
-    let plain = String::from_utf8(bytes)
-        .ok()
-        .filter(|plain| !plain.contains('\0'));
+    let plain = match context.client_encoding.is_unconverted() {
+        true => Some(raw::text(&bytes).into_owned()),
+        false => String::from_utf8(bytes).ok(),
+    };
+    let plain = plain.filter(|plain| !plain.contains('\0'));
     plain.map(Datum::text).ok_or_else(|| {
         let what = "invalid byte sequence for encoding \"UTF8\"";
         SqlError::new(state::CHARACTER_NOT_IN_REPERTOIRE, what).hint("Use pgp_sym_decrypt_bytea.")

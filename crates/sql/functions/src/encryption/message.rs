@@ -62,7 +62,7 @@ pub(super) fn seal(
     context: &Context,
     bytes: &[u8],
     is_text: bool,
-    passphrase: &str,
+    passphrase: &[u8],
     options: &Options,
 ) -> SqlResult<Vec<u8>> {
     let _counted = reserve(context, 2 * bytes.len() + passphrase.len())?;
@@ -90,7 +90,7 @@ pub(super) fn seal(
 }
 
 /// The key packet, and the cipher of the data.
-fn new_key(context: &Context, passphrase: &str, options: &Options) -> SqlResult<(Vec<u8>, Aes)> {
+fn new_key(context: &Context, passphrase: &[u8], options: &Options) -> SqlResult<(Vec<u8>, Aes)> {
     let outer = options
         .key_cipher
         .filter(|_| options.has_session_key)
@@ -153,7 +153,7 @@ fn literal(bytes: &[u8], is_text: bool, options: &Options) -> SqlResult<Vec<u8>>
 pub(super) fn open(
     context: &Context,
     mut message: &[u8],
-    passphrase: &str,
+    passphrase: &[u8],
     options: &Options,
 ) -> SqlResult<Content> {
     let _counted = reserve(context, 2 * message.len() + passphrase.len())?;
@@ -199,7 +199,7 @@ fn only_packet(mut bytes: &[u8]) -> SqlResult<(u8, Vec<u8>)> {
 }
 
 /// The cipher of the data, by the body of the key packet.
-fn read_key(mut body: &[u8], passphrase: &str) -> SqlResult<Aes> {
+fn read_key(mut body: &[u8], passphrase: &[u8]) -> SqlResult<Aes> {
     let [4, algorithm] = take::<2>(&mut body)? else {
         return Err(corrupt());
     };

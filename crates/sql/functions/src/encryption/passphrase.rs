@@ -60,9 +60,9 @@ impl Derivation {
     }
 
     /// A key of this length.
-    pub(super) fn key(&self, passphrase: &str, length: usize) -> SqlResult<Vec<u8>> {
+    pub(super) fn key(&self, passphrase: &[u8], length: usize) -> SqlResult<Vec<u8>> {
         let salt = self.salt.as_ref().map_or(&[][..], |salt| &salt[..]);
-        let input = [salt, passphrase.as_bytes()].concat();
+        let input = [salt, passphrase].concat();
         let total = self.count.map_or(0, decoded).max(input.len());
         let stretch: fn(&[u8], usize, usize) -> Vec<u8> = match self.digest {
             1 => stretched::<Md5>,

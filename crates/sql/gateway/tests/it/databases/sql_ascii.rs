@@ -67,3 +67,20 @@ async fn any_bytes_come_back_and_count_as_bytes() {
         assert_eq!(code(&raw, statement).await, expected, "{statement}");
     }
 }
+
+#[tokio::test]
+async fn texts_and_passphrases_are_encrypted_as_their_bytes() {
+    let server = Server::open().await;
+    let create = "CREATE DATABASE raw ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0";
+    rows(&server.connect().await, create).await;
+    let raw = server.try_connect("raw").await.unwrap();
+    rows(&raw, "CREATE EXTENSION pgcrypto").await;
+    let query = r"SELECT pgp_sym_decrypt_bytea(pgp_sym_encrypt('é', 'k'), 'k'),
+        pgp_sym_decrypt(pgp_sym_encrypt(E'\xff', 'k'), 'k')::bytea";
+    assert_eq!(rows(&raw, query).await, [r"\xc3a9|\xff"]);
+    // PostgreSQL has written this message.
+    let query = "SELECT pgp_sym_decrypt(decode('\
+        c30d04070302b6e2539fc0c4d5bb79d236018343e25c3eb4a3af8a162a05dd0d4143e682c01737c42192ba894867\
+        bf57a3405c9f524353e3e59107cdc1e208ba5c22f50e2d5741', 'hex'), 'é')";
+    assert_eq!(rows(&raw, query).await, ["hello"]);
+}

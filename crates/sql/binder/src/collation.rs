@@ -337,6 +337,16 @@ pub(crate) fn with_sort_key(value: Expr, collation: &SortCollation) -> Expr {
     )
 }
 
+/// An array behind one that has the sort key of each element.
+pub(crate) fn with_element_keys(array: Expr, collation: &SortCollation) -> Expr {
+    if matches!(collation, SortCollation::Fields(_)) {
+        return with_sort_key(array, collation);
+    }
+    let is_padded = Expr::boolean(array.ty.oid.element() == Some(Oid::BPCHAR));
+    let args = vec![array, collation.argument(), is_padded];
+    Expr::call(&keys::WITH_ELEMENT_KEYS, args, RECORDS)
+}
+
 /// The inverse of [`with_sort_key`].
 pub(crate) fn without_sort_key(keyed: Expr, ty: Type) -> Expr {
     Expr::call(&keys::WITHOUT_SORT_KEY, vec![keyed], ty)

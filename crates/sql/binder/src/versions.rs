@@ -8,7 +8,7 @@ use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::collation::with_sort_key;
+use crate::collation::with_element_keys;
 
 static SORT_BY_KEYS: Descriptor = Descriptor::pure(
     "array_sort",
@@ -47,7 +47,7 @@ impl Binder<'_> {
                 else {
                     return Ok(None);
                 };
-                *array = with_sort_key(array.take(), &collation);
+                *array = with_element_keys(array.take(), &collation);
                 Ok(Some(Expr::call(&SORT_BY_KEYS, std::mem::take(args), ty)))
             }
             "casefold" => {

@@ -52,6 +52,26 @@ pub(super) static WITH_SORT_KEY: Descriptor = Descriptor::pure(
     },
 );
 
+/// The same for an array of strings, with an array that has the key of each element.
+pub(super) static WITH_ELEMENT_KEYS: Descriptor = Descriptor::pure(
+    "with_sort_keys",
+    &[Oid::ANYARRAY, Oid::TEXT, Oid::BOOL],
+    RECORDS,
+    |context, args| {
+        let [whole @ Datum::Array(array), collation, Datum::Bool(is_padded)] = args else {
+            return Err(unexpected());
+        };
+        let mut keys = Vec::with_capacity(array.values.len());
+        for value in &array.values {
+            let padded = value.as_text().filter(|_| *is_padded);
+            let trimmed = padded.map(|text| Datum::text(text.trim_end_matches(' ')));
+            keys.push(key(context, trimmed.as_ref().unwrap_or(value), collation)?);
+        }
+        let pair = Record::from([array.with_values(Oid::BYTEA, keys), whole.clone()]);
+        Ok(Datum::array(Oid::RECORD, vec![Datum::Record(pair)]))
+    },
+);
+
 pub(super) static WITHOUT_SORT_KEY: Descriptor =
     Descriptor::pure("without_sort_key", &[RECORDS], Oid::ANY, |_, args| {
         let [Datum::Array(array)] = args else {

@@ -396,6 +396,10 @@ impl Binder<'_> {
                 without_sort_key(Expr::call(function, keyed, RECORDS), ty)
             });
         }
+        // These hash the bytes, so equal texts would get different keys of locks.
+        if function.name.starts_with("hashtext") || function.name.starts_with("hashbpchar") {
+            self.require_deterministic(args.get(..1).unwrap_or_default(), "hash functions")?;
+        }
         self.adapt_search(function, &mut args)?;
         let function = self.collated_variant(self.encoding_variant(function)?, &args)?;
         Ok(match is_variadic {

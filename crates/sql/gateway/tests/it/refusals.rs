@@ -102,3 +102,12 @@ async fn parameters_without_a_cast_are_refused_only_by_the_checks_of_their_domai
         assert_eq!(code(&error), "error 23514", "{text}");
     }
 }
+
+#[tokio::test]
+async fn texts_that_are_equal_get_no_different_hashes() {
+    let script = r#"
+        a: CREATE COLLATION ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false)
+        a: SELECT hashtext('a' COLLATE ci) => error 0A000
+        a: SELECT hashtext(lower('A' COLLATE ci) COLLATE "C") = hashtext('a') => t"#;
+    Nodes::open().await.run(script).await;
+}

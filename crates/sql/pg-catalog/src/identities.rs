@@ -34,6 +34,7 @@ const CATALOGS: &[(&str, &str)] = &[
     ("pg_authid", "role"),
     ("pg_cast", "cast"),
     ("pg_class", "relation"),
+    ("pg_collation", "collation"),
     ("pg_constraint", "constraint"),
     ("pg_extension", "extension"),
     ("pg_namespace", "schema"),
@@ -43,6 +44,8 @@ const CATALOGS: &[(&str, &str)] = &[
     ("pg_policy", "policy"),
     ("pg_proc", "routine"),
     ("pg_publication", "publication"),
+    ("pg_publication_namespace", "publication namespace"),
+    ("pg_publication_rel", "publication relation"),
     ("pg_rewrite", "rule"),
     ("pg_trigger", "trigger"),
     ("pg_ts_dict", "text search dictionary"),
@@ -105,7 +108,10 @@ fn identify(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
                     .within(schema, kind)
             })
         }
-        "pg_publication" | "pg_ts_dict" | "pg_ts_template" => of_row(env, relation, oid, kind)?,
+        "pg_publication_namespace" | "pg_publication_rel" => of_membership(env, oid),
+        "pg_collation" | "pg_publication" | "pg_ts_dict" | "pg_ts_template" => {
+            of_row(env, relation, oid, kind)?
+        }
         "pg_authid" => role_name(&env.context, &env.catalog, oid).map(|name| Identity::global(env, name)),
         "pg_proc" | "pg_operator" if env.catalog.routine(oid).is_none() => of_built_in(env, catalog, oid),
         _ => int_at(args, 2)
@@ -228,6 +234,16 @@ fn of_relation(env: &Env, oid: Oid) -> Option<Identity> {
     })
 }
 
+/// That a table or a schema is in a publication.
+fn of_membership(env: &Env, oid: Oid) -> Option<Identity> {
+    env.catalog.publications().iter().find_map(|publication| {
+        let (object, _) = publication.members.iter().find(|(_, own)| *own == oid)?;
+        let object = of_target(env, Target::Object(*object))?.text?;
+        let name = &publication.name;
+        Some(Identity::of(format!("{object} in publication {name}")))
+    })
+}
+
 fn of_target(env: &Env, target: Target) -> Option<Identity> {
     let part = |name: &str, holder: Oid| {
         let holder = env.catalog.object(holder)?;
@@ -266,17 +282,7 @@ fn of_target(env: &Env, target: Target) -> Option<Identity> {
         }
         Target::Trigger(holder, oid) => part(&triggers::find(&env.catalog, oid)?.1.name, holder),
         Target::Policy(holder, oid) => part(&policies::find(&env.catalog, oid)?.1.name, holder),
-        Target::Published(table, member) => {
-            let (publication, ..) = env
-                .catalog
-                .selections_of(table)
-                .find(|(_, own, _)| *own == member)?;
-            let table = of_relation(env, table)?.text?;
-            Some(Identity::of(format!(
-                "{table} in publication {}",
-                publication.name
-            )))
-        }
+        Target::Published(_, member) => of_membership(env, member),
         Target::Query(view) => part("_RETURN", view),
         Target::Extension(oid) => Some(Identity::global(
             env,

@@ -38,7 +38,10 @@ impl Escape {
                 (Self::Attribute | Self::Utf8Attribute, '"') => out.push_str("&quot;"),
                 (Self::Attribute | Self::Utf8Attribute, '\n') => out.push_str("&#10;"),
                 (Self::Attribute | Self::Utf8Attribute, '\t') => out.push_str("&#9;"),
-                (Self::Attribute, '\u{80}'..) => out.push_str(&format!("&#x{:X};", u32::from(c))),
+                // In SQL_ASCII such a character stands for a byte, which has no reference.
+                (Self::Attribute, '\u{80}'..) if !context.client_encoding.is_unconverted() => {
+                    out.push_str(&format!("&#x{:X};", u32::from(c)))
+                }
                 _ => out.push(c),
             }
         }

@@ -105,9 +105,13 @@ fn writers<const TYPE: u32>() -> [Call; 2] {
                 context,
             )))
         },
-        |_, args| {
+        |context, args| {
             let (value, mut bytes) = (args.first().unwrap_or(&Datum::Null), Vec::new());
-            binary::write(value, type_of::<TYPE>(value), &mut bytes)?;
+            let (ty, charset) = (type_of::<TYPE>(value), context.client_encoding);
+            match charset.is_unconverted() {
+                true => charset.write_binary(value, ty, context, &mut bytes)?,
+                false => binary::write(value, ty, &mut bytes)?,
+            }
             Ok(Datum::Bytea(bytes.into()))
         },
     ]

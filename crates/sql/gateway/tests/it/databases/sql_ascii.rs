@@ -84,3 +84,13 @@ async fn texts_and_passphrases_are_encrypted_as_their_bytes() {
         bf57a3405c9f524353e3e59107cdc1e208ba5c22f50e2d5741', 'hex'), 'é')";
     assert_eq!(rows(&raw, query).await, ["hello"]);
 }
+
+#[tokio::test]
+async fn the_stored_characters_of_bytes_do_not_show() {
+    let server = Server::open().await;
+    let create = "CREATE DATABASE raw ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0";
+    rows(&server.connect().await, create).await;
+    let raw = server.try_connect("raw").await.unwrap();
+    let query = r#"SELECT xpath('/a', '<a b="é"/>')::text ~ 'é', varcharsend('é'), json_send('"é"')"#;
+    assert_eq!(rows(&raw, query).await, [r"t|\xc3a9|\x22c3a922"]);
+}

@@ -148,3 +148,10 @@ async fn the_line_of_a_refused_row_counts_the_skipped_ones() {
     let context = error.as_db_error().unwrap().where_().unwrap();
     assert!(context.starts_with("COPY t, line 4"), "{context}");
 }
+
+#[tokio::test]
+async fn on_error_handles_a_text_that_is_no_ltree() {
+    let server = Server::open().await;
+    let text = r#"CREATE EXTENSION ltree; SELECT JSON_VALUE('"a..b"', '$' RETURNING ltree) IS NULL"#;
+    assert_eq!(rows(&server.connect().await, text).await, ["t"]);
+}

@@ -4,6 +4,7 @@ use meridian_sql_functions::json::sql;
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_parser::ast::{JsonBehavior, JsonClauses, JsonForm, JsonResult, JsonWrapper};
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::types::json::{datum, is_scalar, write_jsonb};
 use meridian_sql_types::value::Json;
@@ -65,7 +66,8 @@ impl Shape {
 
 /// Whether ON ERROR handles an error: one in the data, as opposed to the query or the server.
 pub(crate) fn is_handled(error: &SqlError) -> bool {
-    error.code.starts_with("22")
+    // The input of `ltree` and `tsvector` reports its faults as syntax errors.
+    error.code.starts_with("22") || error.code == state::SYNTAX_ERROR
 }
 
 impl Binder<'_> {

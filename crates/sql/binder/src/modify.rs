@@ -14,7 +14,7 @@ mod views;
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::logical::{ColumnId, JoinKind, Modify, Operation, Plan, Query, TableRules};
+use meridian_sql_ir::logical::{ColumnId, JoinKind, MergeAction, Modify, Operation, Plan, Query, TableRules};
 use meridian_sql_parser::ast;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -125,6 +125,10 @@ impl Binder<'_> {
         stored.xmin = match &operation {
             _ if target.table.stands_for_view() => Xmin::Unknown,
             Operation::Delete { old } => old.first().copied().map_or(Xmin::Unknown, Xmin::Deleted),
+            // A row that it deletes has not got the transaction's stamp.
+            Operation::Merge { clauses, .. } if clauses.iter().any(|it| it.action == MergeAction::Delete) => {
+                Xmin::Unknown
+            }
             _ => Xmin::Written,
         };
         let (mut range, conditions) = self.target_row(target, stored)?;

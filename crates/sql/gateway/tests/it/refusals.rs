@@ -111,3 +111,12 @@ async fn texts_that_are_equal_get_no_different_hashes() {
         a: SELECT hashtext(lower('A' COLLATE ci) COLLATE "C") = hashtext('a') => t"#;
     Nodes::open().await.run(script).await;
 }
+
+#[tokio::test]
+async fn merge_returns_no_new_stamp_for_a_deleted_row() {
+    let script = "
+        a: CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)
+        a: MERGE INTO t USING (VALUES (1)) s ON true WHEN MATCHED THEN DELETE RETURNING t.xmin => error 0A000
+        a: MERGE INTO t USING (VALUES (1)) s ON true WHEN MATCHED THEN DELETE RETURNING t.id => 1";
+    Nodes::open().await.run(script).await;
+}

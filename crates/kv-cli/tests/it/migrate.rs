@@ -29,7 +29,11 @@ async fn wrong_arguments_and_databases_end_it_at_once_and_show_no_password() {
             "cannot be used with",
         ),
         (&[missing, "--to", first], 1, "cannot connect to the source"),
-        (&[first, "--to", missing], 1, "cannot connect to Meridian"),
+        (
+            &[first, "--to", missing, "--check"],
+            1,
+            "cannot connect to Meridian",
+        ),
         (&[first, "--to", first, "--abandon"], 0, "no migration to abandon"),
     ];
     for (args, code, message) in cases {

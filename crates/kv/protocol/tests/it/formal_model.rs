@@ -46,7 +46,7 @@ impl Model for Scenario {
     fn properties(&self) -> Vec<Property<Self>> {
         let witnesses = self.witnesses.iter();
         let sometimes = witnesses.map(|(name, shows)| Property::sometimes(name, *shows));
-        invariants::always().into_iter().chain(sometimes).collect()
+        invariants::always(self).into_iter().chain(sometimes).collect()
     }
 }
 
@@ -172,12 +172,14 @@ fn faulty_voters_add_to_a_value_that_never_committed() {
 mod broken_rules {
     use meridian_types::mutation::Rule;
 
-    use super::invariants::{ADDITIONS, ASSERTIONS, CLOSURES, CONFLICTS, OUTCOMES, PARTITIONS, PROMISES};
+    use super::invariants::{
+        ADDITIONS, ASSERTIONS, CLOSURES, CONFLICTS, LATE_WRITES, ORPHANS, OUTCOMES, PARTITIONS, PROMISES,
+    };
     use crate::broken_rules::seen;
 
     /// A rule, the scenario that needs it, and what is violated without it. The rules that belong
     /// to services, such as `ClosureWait` and `OriginFloor`, are broken in the model's own steps.
-    const NEEDED: [(Rule, &str, &str); 38] = [
+    const NEEDED: [(Rule, &str, &str); 41] = [
         (Rule::CommitAfterStart, "writer", ASSERTIONS),
         (Rule::CommitOrder, "old-owner", ASSERTIONS),
         (Rule::ConflictCheck, "writer", CONFLICTS),
@@ -210,6 +212,14 @@ mod broken_rules {
         (Rule::CheckedHome, "unequal-copies", OUTCOMES),
         (Rule::MirroredWrites, "mirror", CONFLICTS),
         (Rule::MirroredWrites, "partition", PARTITIONS),
+        (Rule::PendingDetach, "pending-detach", ORPHANS),
+        (Rule::ClosureWait, "pending-detach", ORPHANS),
+        // A retry after FINALIZE needs another tick, and a lease for it.
+        (
+            Rule::CompleteDetach,
+            "complete-detach until=3 renewals=1",
+            LATE_WRITES,
+        ),
         (Rule::OriginFloor, "division", CLOSURES),
         (Rule::ReleaseFloor, "division", CLOSURES),
         (Rule::SourceDependency, "division", CLOSURES),

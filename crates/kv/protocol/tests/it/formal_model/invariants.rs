@@ -20,10 +20,12 @@ pub const ADDITIONS: &str =
     "I12: a repeated addition builds on the last write, and its other reads are unchanged";
 pub const PARTITIONS: &str = "R36a: no row is stored in a partition to which it does not belong";
 pub const PHANTOMS: &str = "R36a: a serializable reader of a parent has seen all of its partitions";
+pub const ORPHANS: &str = "R36a: no row refers to a partition whose detach has begun";
+pub const LATE_WRITES: &str = "R36a: nobody writes through the former parent after FINALIZE";
 pub const ASSERTIONS: &str = "the assertions of the protocol's code hold";
 
-pub fn always() -> Vec<Property<Scenario>> {
-    vec![
+pub fn always(scenario: &Scenario) -> Vec<Property<Scenario>> {
+    let mut all = vec![
         Property::always(CONFLICTS, first_committer_wins),
         Property::always(ORDER, commits_are_ordered),
         Property::always(PROMISES, promises_hold),
@@ -33,15 +35,25 @@ pub fn always() -> Vec<Property<Scenario>> {
         Property::always(PARTITIONS, rows_fit_their_partition),
         Property::always(PHANTOMS, readers_miss_no_partition),
         Property::always(ASSERTIONS, |_, state: &State| !state.has_panicked),
-    ]
+    ];
+    // Each property costs time in every state.
+    if scenario.programs.iter().any(|it| it.role == Role::BeginsDetach) {
+        all.push(Property::always(ORPHANS, references_have_their_rows));
+        all.push(Property::always(LATE_WRITES, writers_precede_finalize));
+    }
+    all
 }
 
 fn first_committer_wins(scenario: &Scenario, state: &State) -> bool {
     all_pairs(state, |own, other| {
-        let (first, _) = snapshots(state, own.attempt.txn);
-        let keys = scenario.programs[own.attempt.txn].keys();
-        let mut keys = keys.filter(|key| own.repeated.get(*key as usize).is_none_or(Option::is_none));
-        other.at <= first || own.at < other.at || !keys.any(|key| scenario.writes(other, key))
+        let (first, start) = snapshots(state, own.attempt.txn);
+        let program = &scenario.programs[own.attempt.txn];
+        let is_repeated = |key: Item| own.repeated.get(key as usize).is_some_and(Option::is_some);
+        let is_passed = |key: Item| other.at <= start && program.passes(&key.keys());
+        let mut keys = program.keys().filter(|key| !is_repeated(*key));
+        other.at <= first
+            || own.at < other.at
+            || !keys.any(|key| scenario.writes(other, key) && !is_passed(key))
     })
 }
 
@@ -124,6 +136,27 @@ fn readers_miss_no_partition(scenario: &Scenario, state: &State) -> bool {
         (scenario.role(attach), scenario.role(scan)) != (Role::Attaches, Role::Scans)
             || has_seen(state, scan, attach)
             || scan.at < attach.at
+    })
+}
+
+/// A writer that sees the pending detach finds no row to refer to, and a validation that sees the
+/// reference fails. So there is an orphan only if both commit, and neither has seen the other.
+fn references_have_their_rows(scenario: &Scenario, state: &State) -> bool {
+    all_pairs(state, |detach, refer| {
+        (scenario.role(detach), scenario.role(refer)) != (Role::BeginsDetach, Role::Refers)
+            || has_seen(state, refer, detach)
+            || has_seen(state, detach, refer)
+    })
+}
+
+fn writers_precede_finalize(scenario: &Scenario, state: &State) -> bool {
+    all_pairs(state, |finalize, insert| {
+        (scenario.role(finalize), scenario.role(insert)) != (Role::Finalizes, Role::Inserts)
+            || insert.at < finalize.at
+            // Then the parent has not led it to the leaf.
+            || scenario
+                .commit_of(state, Role::BeginsDetach)
+                .is_some_and(|detach| has_seen(state, insert, &detach))
     })
 }
 
@@ -227,6 +260,20 @@ pub const A_MIRROR_CHECKS: Witness = ("a mirror alone checks a changed version",
         let is_alone = !home.has(Item::Version) && !program.crosses_ranges(home);
         is_alone && commits.iter().any(|change| has_seen(state, own, change))
     })
+});
+
+pub const A_WRITER_PASSES: Witness = ("an older writer passes a pending detach", |scenario, state| {
+    let [detach, insert] = [Role::BeginsDetach, Role::Inserts].map(|role| scenario.commit_of(state, role));
+    let both = detach.zip(insert);
+    both.is_some_and(|(detach, insert)| detach.at < insert.at && !has_seen(state, &insert, &detach))
+});
+
+pub const A_DETACH_ENDS: Witness = ("FINALIZE commits", |scenario, state| {
+    scenario.commit_of(state, Role::Finalizes).is_some()
+});
+
+pub const FINALIZE_FOLLOWS: Witness = ("FINALIZE follows a writer that has passed", |scenario, state| {
+    A_WRITER_PASSES.1(scenario, state) && A_DETACH_ENDS.1(scenario, state)
 });
 
 pub const AN_HEIR_INHERITS: Witness = ("an heir commits a start below a source's floor", |_, state| {

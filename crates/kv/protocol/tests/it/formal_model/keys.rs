@@ -1,7 +1,7 @@
 //! The keys of the model, and the ranges to which a commit sends them (R36, R42).
 //!
 //! ```text
-//!                    a parent │ its default partition     │ another table
+//!                    a parent │ one of its leaves         │ a table that refers to the parent
 //!                    Marker   │ Version    X    Z    Y    │ Other
 //! at first           A          A          A    A    B      B
 //! after a division   C          C          C    D    D      D
@@ -27,10 +27,12 @@ pub enum Item {
     Version,
     Marker,
     Other,
-    /// The rows of the default partition.
+    /// The rows of the leaf.
     Rows,
     /// Those of them that are in A.
     LowRows,
+    /// The rows of the referring table.
+    OtherRows,
 }
 
 fn key(table: u8, rest: &[u8]) -> Key {
@@ -52,6 +54,7 @@ impl Item {
             Self::Other => KeyRange::point(key(3, b"\0\0\0\x01a")),
             Self::Rows => KeyRange::prefix(row("")),
             Self::LowRows => KeyRange::new(row(""), row("m")),
+            Self::OtherRows => KeyRange::prefix(key(3, b"\0\0\0\x01")),
         }
     }
 

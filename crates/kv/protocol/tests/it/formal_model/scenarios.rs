@@ -1,15 +1,17 @@
 //! The sizes of the model: which transactions run, for how long, and with which faults.
 
+use meridian_types::KeyRange;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::invariants::{
-    A_COPY_COMMITS, A_MIRROR_CHECKS, A_RECORD_IS_LOST, A_REFRESH, A_REPEATS, A_SUCCESSOR_CLOSES,
-    A_SUCCESSOR_COMMITS, A_VOTE_OUTLASTS_B, ALL_COMMIT, AN_ABORT, AN_HEIR_INHERITS, B_REPEATS, BOTH_REPEAT,
-    CLOSED_OVER_A_SOURCE, CLOSED_OVER_A_VOTE, HEIRS_COOPERATE, PARTITIONS, PHANTOMS, TWO_COMMIT, Witness,
+    A_COPY_COMMITS, A_DETACH_ENDS, A_MIRROR_CHECKS, A_RECORD_IS_LOST, A_REFRESH, A_REPEATS,
+    A_SUCCESSOR_CLOSES, A_SUCCESSOR_COMMITS, A_VOTE_OUTLASTS_B, A_WRITER_PASSES, ALL_COMMIT, AN_ABORT,
+    AN_HEIR_INHERITS, B_REPEATS, BOTH_REPEAT, CLOSED_OVER_A_SOURCE, CLOSED_OVER_A_VOTE, FINALIZE_FOLLOWS,
+    HEIRS_COOPERATE, LATE_WRITES, ORPHANS, PARTITIONS, PHANTOMS, TWO_COMMIT, Witness,
 };
-use super::keys::Item::{self, LowRows, Marker, Other, Rows, Version, X, Y, Z};
+use super::keys::Item::{self, LowRows, Marker, Other, OtherRows, Rows, Version, X, Y, Z};
 use super::state::Range::{A, B, D};
-use super::state::{AttemptId, Committed, OwnerId, Range};
+use super::state::{AttemptId, Committed, OwnerId, Range, State};
 
 /// What a transaction does. It has read all of its keys.
 #[derive(Clone, Copy)]
@@ -40,6 +42,12 @@ pub enum Role {
     Inserts,
     /// It is serializable, and reads the whole parent.
     Scans,
+    /// It makes the detach of a table above the leaf pending, if no row refers to the leaf.
+    BeginsDetach,
+    /// It completes that detach.
+    Finalizes,
+    /// It inserts `Other`, which refers to a row of the leaf through the parent.
+    Refers,
 }
 
 /// Who checks the time between the first snapshot and the start.
@@ -49,6 +57,8 @@ pub enum Refresh {
     ByOwners,
     /// R28.
     ByStorage,
+    /// R36a: its retry compares the two catalogs in place of `Version`. The owners check the rest.
+    ByCatalogs,
 }
 
 #[derive(Clone, Copy)]
@@ -74,6 +84,11 @@ pub struct Scenario {
 impl Program {
     pub fn keys(&self) -> impl Iterator<Item = Item> {
         self.writes.iter().chain(self.checks).copied()
+    }
+
+    /// R36a: whether these keys are checked only from its last snapshot.
+    pub fn passes(&self, keys: &KeyRange) -> bool {
+        self.refresh == Some(Refresh::ByCatalogs) && *keys == Version.keys()
     }
 
     /// The one of these ranges that has its first written key.
@@ -160,6 +175,13 @@ impl Scenario {
 
     pub fn role(&self, commit: &Committed) -> Role {
         self.programs[commit.attempt.txn].role
+    }
+
+    pub fn commit_of(&self, state: &State, role: Role) -> Option<Committed> {
+        state
+            .commits()
+            .into_iter()
+            .find(|commit| self.role(commit) == role)
     }
 }
 
@@ -457,16 +479,48 @@ const MARKER: Scenario = Scenario {
     ..PLAIN
 };
 
+/// It writes `Version` because of `has_begun_detach_of`, although it gives no new revision.
+const BEGIN_DETACH: Program = Program::writing(&[Version, Marker])
+    .checking(&[OtherRows])
+    .with(Role::BeginsDetach);
+const FINALIZE: Program = Program::writing(&[Version]).with(Role::Finalizes);
+const RETRIED_INSERT: Program = INSERT.refreshed(Refresh::ByCatalogs);
+/// It also inserts the row to which it refers.
+const REFER: Program = RETRIED_INSERT.writing_only(&[Y, Other]).with(Role::Refers);
+
+/// A detach becomes pending beside a writer of a referring table (R36a).
+const PENDING_DETACH: Scenario = Scenario {
+    name: "pending-detach",
+    programs: &[BEGIN_DETACH, REFER],
+    witnesses: &[A_REFRESH, AN_ABORT],
+    ..PLAIN
+};
+
+/// Both steps of a concurrent detach beside a writer that names the parent.
+const COMPLETE_DETACH: Scenario = Scenario {
+    name: "complete-detach",
+    programs: &[BEGIN_DETACH, FINALIZE, RETRIED_INSERT],
+    witnesses: &[A_WRITER_PASSES, A_DETACH_ENDS, AN_ABORT],
+    ..PLAIN
+};
+
 /// R36a: commits that leave out one key or span, and the invariant that then fails.
-pub const FAULTY: [(&[Program], &str); 5] = [
+pub const FAULTY: [(&[Program], &str); 9] = [
     (&[ATTACH.writing_only(&[Marker]), INSERT], PARTITIONS),
     (&[ATTACH.checking(&[]), INSERT], PARTITIONS),
     (&[ATTACH, INSERT.checking(&[])], PARTITIONS),
     (&[ATTACH.writing_only(&[Version]), SCAN], PHANTOMS),
     (&[ATTACH, SCAN.checking(&[Rows])], PHANTOMS),
+    (&[BEGIN_DETACH.writing_only(&[Marker]), REFER], ORPHANS),
+    (&[BEGIN_DETACH.checking(&[]), REFER], ORPHANS),
+    (&[BEGIN_DETACH, REFER.checking(&[])], ORPHANS),
+    (
+        &[BEGIN_DETACH, FINALIZE.writing_only(&[Marker]), RETRIED_INSERT],
+        LATE_WRITES,
+    ),
 ];
 
-pub const SMALL: [Scenario; 25] = [
+pub const SMALL: [Scenario; 27] = [
     COUNTERS,
     LOST_COUNTER,
     MUTEX,
@@ -492,9 +546,11 @@ pub const SMALL: [Scenario; 25] = [
     STRIPES,
     PARTITION,
     MARKER,
+    PENDING_DETACH,
+    COMPLETE_DETACH,
 ];
 
-pub const LARGE: [Scenario; 5] = [
+pub const LARGE: [Scenario; 8] = [
     Scenario {
         name: "both-lost",
         until: 2,
@@ -527,5 +583,27 @@ pub const LARGE: [Scenario; 5] = [
         closes: &[B, D],
         witnesses: &[CLOSED_OVER_A_SOURCE, HEIRS_COOPERATE, A_VOTE_OUTLASTS_B],
         ..DIVISION
+    },
+    // The writer refers to an older row, so the owner of the version checks it, not the mirror.
+    Scenario {
+        name: "far-reference",
+        programs: &[BEGIN_DETACH, REFER.writing_only(&[Other]).checking(&[X, Version])],
+        until: 3,
+        ..PENDING_DETACH
+    },
+    Scenario {
+        name: "detach-and-lost-mirror",
+        until: 3,
+        takeovers: &[B],
+        witnesses: &[A_REFRESH, A_SUCCESSOR_COMMITS],
+        ..PENDING_DETACH
+    },
+    // Three commits in a row, or a retry after FINALIZE, outlast the first leases.
+    Scenario {
+        name: "late-retry",
+        until: 3,
+        renewals: 2,
+        witnesses: &[FINALIZE_FOLLOWS],
+        ..COMPLETE_DETACH
     },
 ];

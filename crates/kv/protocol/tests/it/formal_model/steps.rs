@@ -17,8 +17,8 @@ use meridian_types::{
     Addition, AtomicOperation, Epoch, Interval, Lsn, NumberEncoding, RangeMap, Timestamp, Write,
 };
 
-use super::keys::divided_map;
-use super::scenarios::{Refresh, Scenario};
+use super::keys::{Item, divided_map};
+use super::scenarios::{Refresh, Role, Scenario};
 use super::state::{
     AttemptId, Closed, Committed, Hashed, Owner, OwnerId, Raised, Range, Record, State, Txn, Yes, own_number,
 };
@@ -36,6 +36,8 @@ pub enum Step {
     /// R28: it takes another snapshot, if a storage node that has applied the streams up to these
     /// positions finds no change in between.
     Validate(usize, [Lsn; 2]),
+    /// R36a: it takes another snapshot, and passes the versions up to it if its catalog allows.
+    Retry(usize),
     /// R2: its request reaches the home.
     Request(AttemptId),
     /// R11, R12: its request reaches an owner of the other range, which votes.
@@ -126,11 +128,20 @@ impl Scenario {
     fn steps_of_txn(&self, state: &State, txn: usize, steps: &mut Vec<Step>) {
         let program = &self.programs[txn];
         match (state.txns[txn], program.refresh) {
+            (Txn::New, _) if program.role == Role::Finalizes => {
+                let detach = self.commit_of(state, Role::BeginsDetach);
+                if detach.is_some_and(|detach| detach.at <= state.now) {
+                    steps.push(Step::Begin(txn));
+                }
+            }
             (Txn::New, _) => steps.push(Step::Begin(txn)),
             (Txn::Reading { .. }, Some(Refresh::ByStorage)) => {
                 let [a, b] = Range::FIRST.map(|range| state[range].log.len() as u64);
                 let applied = (1..=a).flat_map(|a| (1..=b).map(move |b| [Lsn(a), Lsn(b)]));
                 steps.extend(applied.map(|applied| Step::Validate(txn, applied)));
+            }
+            (Txn::Reading { first }, Some(Refresh::ByCatalogs)) if first < state.now => {
+                steps.push(Step::Retry(txn));
             }
             (Txn::Reading { .. }, _) => steps.push(Step::Refresh(txn)),
             // It tries every owner that its home has had, in any order and as often as it likes.
@@ -220,6 +231,11 @@ impl Scenario {
             Step::Validate(txn, applied) => self
                 .is_unchanged(state, txn, applied)
                 .then(|| fix_start(state, txn))?,
+            Step::Retry(txn) => {
+                // R15: the read of the catalog closes its range by a call.
+                self.take(state, Step::Close(state.last_owner(Range::A)))?;
+                self.is_compatible(state, txn).then(|| fix_start(state, txn))?;
+            }
             Step::Request(attempt) => self.request(state, attempt),
             Step::Prepare(attempt, voter) => self.prepare(state, attempt, voter),
             Step::Count(yes) => self.count(state, yes),
@@ -418,10 +434,10 @@ impl Scenario {
         let (first, start) = snapshots(state, attempt.txn);
         let (written, reads) = program.part(range);
         let earlier = Vec::from_iter(
-            (program.refresh == Some(Refresh::ByOwners)).then(|| EarlierCheck {
+            matches!(program.refresh, Some(Refresh::ByOwners | Refresh::ByCatalogs)).then(|| EarlierCheck {
                 since: first,
                 keys: written.clone(),
-                ranges: Vec::new(),
+                ranges: Vec::from_iter(reads.iter().filter(|keys| !program.passes(keys)).cloned()),
             }),
         );
         let request = CommitRequest {
@@ -445,28 +461,35 @@ impl Scenario {
         let Txn::Reading { first } = state.txns[txn] else {
             return false;
         };
-        let by_stream = |lsns: &[Lsn]| Range::FIRST.map(|range| (range.stream(), lsns[range as usize]));
-        let counts = |closed: &Closed| {
-            let closed_ts = Closure {
-                range: closed.range.id(),
-                epoch: Epoch(1),
-                x: closed.x,
-                after: by_stream(&closed.after).to_vec(),
-            };
-            FeedGate::new(by_stream(&applied)).offer(closed_ts).is_some()
-        };
         self.programs[txn].keys().all(|key| {
-            let mut closed_timestamps = state.closed_timestamps.iter();
-            let is_closed = closed_timestamps
-                .any(|closed| closed.range.has(key) && closed.x >= state.now && counts(closed));
             let has_changed = state.commits().iter().any(|commit| {
                 commit.is_within(&applied)
                     && self.writes(commit, key)
                     && first < commit.at
                     && commit.at <= state.now
             });
-            (is_closed || is_broken(Rule::ClosureWait)) && !has_changed
+            is_readable(state, key, applied) && !has_changed
         })
+    }
+
+    /// R36a: whether the present catalog lets a user of the leaf pass its new versions. This
+    /// repeats `keeps_rows` and `orphaning_uses` of the SQL engine.
+    fn is_compatible(&self, state: &State, txn: usize) -> bool {
+        let Txn::Reading { first } = state.txns[txn] else {
+            return false;
+        };
+        let may_refer = self.programs[txn].writes.contains(&Item::Other);
+        let may_pass = |change: &Committed| match self.role(change) {
+            Role::BeginsDetach => !may_refer || is_broken(Rule::PendingDetach),
+            // These give the leaf a new revision.
+            Role::Attaches => false,
+            Role::Finalizes => is_broken(Rule::CompleteDetach),
+            Role::Plain | Role::Inserts | Role::Scans | Role::Refers => true,
+        };
+        let applied = Range::FIRST.map(|range| Lsn(state[range].log.len() as u64));
+        let commits = state.commits();
+        let mut changes = commits.iter().filter(|it| first < it.at && it.at <= state.now);
+        is_readable(state, Item::Version, applied) && changes.all(may_pass)
     }
 
     fn lead(&self) -> Duration {
@@ -480,6 +503,23 @@ impl Scenario {
             prepare_timeout: TICK,
         }
     }
+}
+
+/// R5, R14: whether a storage node that has applied these positions may read the key as of now.
+fn is_readable(state: &State, key: Item, applied: [Lsn; 2]) -> bool {
+    let by_stream = |lsns: &[Lsn]| Range::FIRST.map(|range| (range.stream(), lsns[range as usize]));
+    let counts = |closed: &Closed| {
+        let closed_ts = Closure {
+            range: closed.range.id(),
+            epoch: Epoch(1),
+            x: closed.x,
+            after: by_stream(&closed.after).to_vec(),
+        };
+        FeedGate::new(by_stream(&applied)).offer(closed_ts).is_some()
+    };
+    let mut closed_timestamps = state.closed_timestamps.iter();
+    closed_timestamps.any(|closed| closed.range.has(key) && closed.x >= state.now && counts(closed))
+        || is_broken(Rule::ClosureWait)
 }
 
 fn number_of(range: Range, repeated: &[Write]) -> Option<i64> {

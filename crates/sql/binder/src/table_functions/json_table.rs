@@ -138,7 +138,11 @@ impl Binder<'_> {
                     )?;
                     (&column.name, self.coerce(value, ty, CastContext::Explicit)?)
                 }
-                JsonColumn::Nested { .. } => continue,
+                JsonColumn::Nested {
+                    path: _,
+                    name: _,
+                    columns: _,
+                } => continue,
             };
             if all.columns.iter().any(|known| known.name == name.value) {
                 let what = format!("duplicate JSON_TABLE column or path name: {}", name.value);

@@ -54,11 +54,11 @@ pub enum Role {
 #[derive(Clone, Copy, PartialEq)]
 pub enum Refresh {
     /// R25.
-    ByOwners,
+    Owners,
     /// R28.
-    ByStorage,
+    Storage,
     /// R36a: its retry compares the two catalogs in place of `Version`. The owners check the rest.
-    ByCatalogs,
+    Catalogs,
 }
 
 #[derive(Clone, Copy)]
@@ -88,7 +88,7 @@ impl Program {
 
     /// R36a: whether these keys are checked only from its last snapshot.
     pub fn passes(&self, keys: &KeyRange) -> bool {
-        self.refresh == Some(Refresh::ByCatalogs) && *keys == Version.keys()
+        self.refresh == Some(Refresh::Catalogs) && *keys == Version.keys()
     }
 
     /// The one of these ranges that has its first written key.
@@ -287,7 +287,7 @@ const LOST_HOME: Scenario = Scenario {
 const REFRESH: Scenario = Scenario {
     name: "refresh",
     programs: &[
-        Program::writing(&[X, Y]).refreshed(Refresh::ByOwners),
+        Program::writing(&[X, Y]).refreshed(Refresh::Owners),
         Program::writing(&[Y]),
     ],
     until: 3,
@@ -300,7 +300,7 @@ const REFRESH: Scenario = Scenario {
 const VALIDATION: Scenario = Scenario {
     name: "validation",
     programs: &[
-        Program::writing(&[Y]).refreshed(Refresh::ByStorage),
+        Program::writing(&[Y]).refreshed(Refresh::Storage),
         Program::writing(&[X, Y]),
     ],
     closes: &[B],
@@ -484,7 +484,7 @@ const BEGIN_DETACH: Program = Program::writing(&[Version, Marker])
     .checking(&[OtherRows])
     .with(Role::BeginsDetach);
 const FINALIZE: Program = Program::writing(&[Version]).with(Role::Finalizes);
-const RETRIED_INSERT: Program = INSERT.refreshed(Refresh::ByCatalogs);
+const RETRIED_INSERT: Program = INSERT.refreshed(Refresh::Catalogs);
 /// It also inserts the row to which it refers.
 const REFER: Program = RETRIED_INSERT.writing_only(&[Y, Other]).with(Role::Refers);
 

@@ -135,12 +135,12 @@ impl Scenario {
                 }
             }
             (Txn::New, _) => steps.push(Step::Begin(txn)),
-            (Txn::Reading { .. }, Some(Refresh::ByStorage)) => {
+            (Txn::Reading { .. }, Some(Refresh::Storage)) => {
                 let [a, b] = Range::FIRST.map(|range| state[range].log.len() as u64);
                 let applied = (1..=a).flat_map(|a| (1..=b).map(move |b| [Lsn(a), Lsn(b)]));
                 steps.extend(applied.map(|applied| Step::Validate(txn, applied)));
             }
-            (Txn::Reading { first }, Some(Refresh::ByCatalogs)) if first < state.now => {
+            (Txn::Reading { first }, Some(Refresh::Catalogs)) if first < state.now => {
                 steps.push(Step::Retry(txn));
             }
             (Txn::Reading { .. }, _) => steps.push(Step::Refresh(txn)),
@@ -434,7 +434,7 @@ impl Scenario {
         let (first, start) = snapshots(state, attempt.txn);
         let (written, reads) = program.part(range);
         let earlier = Vec::from_iter(
-            matches!(program.refresh, Some(Refresh::ByOwners | Refresh::ByCatalogs)).then(|| EarlierCheck {
+            matches!(program.refresh, Some(Refresh::Owners | Refresh::Catalogs)).then(|| EarlierCheck {
                 since: first,
                 keys: written.clone(),
                 ranges: Vec::from_iter(reads.iter().filter(|keys| !program.passes(keys)).cloned()),

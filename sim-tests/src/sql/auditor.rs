@@ -174,7 +174,7 @@ async fn abandoned(
         let what = "the advisory lock has outlived its sessions".to_owned();
         return Ok(Some(("SQL: abandoned claims expire", what)));
     }
-    let text = "SELECT count(*) FROM sys.jobs WHERE status NOT IN ('completed', 'failed')";
+    let text = "SELECT count(*) FROM sys.jobs WHERE status NOT IN ('completed', 'failed', 'cancelled')";
     let builds = integer(&session.run(text).await?, 0);
     Ok((builds > 0).then(|| ("SQL: abandoned index builds end", format!("{builds} still run"))))
 }

@@ -144,11 +144,7 @@ impl ExecutionContext {
         }
         let mut pages = self.txn.scan_ranges(ranges).await?;
         let (mut repeated, mut previous) = (BTreeSet::new(), Bytes::new());
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                return Ok(repeated);
-            }
+        while let Some(page) = pages.try_next().await? {
             for (mut key, value) in page {
                 // The key of an entry ends with that of its row.
                 let (row, _) = index.split_entry(&value);
@@ -159,6 +155,7 @@ impl ExecutionContext {
                 previous = key;
             }
         }
+        Ok(repeated)
     }
 
     /// Refuses a second row with these values. `escalated`: the indexes that the commit checks as a

@@ -283,11 +283,7 @@ async fn block(txn: &dyn Transaction, (start, end): Range) -> SqlResult<(Vec<Key
         ..Scan::default()
     };
     let (mut pages, mut rows, mut bytes) = (txn.scan(scan).await?, Vec::new(), 0);
-    loop {
-        let page = pages.next().await?;
-        if page.is_empty() {
-            return Ok((rows, None));
-        }
+    while let Some(page) = pages.try_next().await? {
         for (key, stored) in page {
             if rows.len() as u64 >= BLOCK_ROWS || bytes >= BLOCK_BYTES {
                 return Ok((rows, Some((Bytes::copy_from_slice(&key), end))));
@@ -296,6 +292,7 @@ async fn block(txn: &dyn Transaction, (start, end): Range) -> SqlResult<(Vec<Key
             rows.push((key, stored));
         }
     }
+    Ok((rows, None))
 }
 
 /// The next possible key.

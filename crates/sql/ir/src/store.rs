@@ -111,6 +111,17 @@ pub struct Scan {
     pub for_update: bool,
 }
 
+impl Scan {
+    /// All keys of a range in ascending order, without a check at the commit.
+    pub fn of((start, end): (Bytes, Bytes)) -> Self {
+        Self {
+            start,
+            end,
+            ..Self::default()
+        }
+    }
+}
+
 /// A key with its value.
 pub type KeyValue = (Bytes, Bytes);
 
@@ -118,6 +129,13 @@ pub type KeyValue = (Bytes, Bytes);
 pub trait Pages: Send {
     /// The next page. An empty one is the last.
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>>;
+}
+
+impl dyn Pages {
+    /// The next page, which has at least one key, or `None` at the end.
+    pub async fn try_next(&mut self) -> SqlResult<Option<Vec<KeyValue>>> {
+        Ok(Some(self.next().await?).filter(|page| !page.is_empty()))
+    }
 }
 
 /// A scan whose entries storage nodes may evaluate.
@@ -185,26 +203,18 @@ pub async fn last_key(txn: &dyn Transaction, start: Bytes, end: Bytes) -> SqlRes
 }
 
 /// Reads all keys of a range.
-pub async fn read_range(txn: &dyn Transaction, (start, end): (Bytes, Bytes)) -> SqlResult<Vec<KeyValue>> {
-    let scan = Scan {
-        start,
-        end,
-        ..Scan::default()
-    };
-    read_all(txn, scan).await
+pub async fn read_range(txn: &dyn Transaction, range: (Bytes, Bytes)) -> SqlResult<Vec<KeyValue>> {
+    read_all(txn, Scan::of(range)).await
 }
 
 /// Reads all pages of a scan.
 pub async fn read_all(txn: &dyn Transaction, scan: Scan) -> SqlResult<Vec<KeyValue>> {
     let mut pages = txn.scan(scan).await?;
     let mut all = Vec::new();
-    loop {
-        let page = pages.next().await?;
-        if page.is_empty() {
-            return Ok(all);
-        }
+    while let Some(page) = pages.try_next().await? {
         all.extend(page);
     }
+    Ok(all)
 }
 
 /// [`Transaction::scan_ranges`] with a scan for each range. All are read now, so that none sees
@@ -214,18 +224,9 @@ async fn scan_each<T: Transaction + ?Sized>(
     ranges: Vec<(Bytes, Bytes)>,
 ) -> SqlResult<Box<dyn Pages>> {
     let mut read = Vec::new();
-    for (start, end) in ranges {
-        let scan = Scan {
-            start,
-            end,
-            ..Scan::default()
-        };
-        let mut pages = txn.scan(scan).await?;
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                break;
-            }
+    for range in ranges {
+        let mut pages = txn.scan(Scan::of(range)).await?;
+        while let Some(page) = pages.try_next().await? {
             read.push(page);
         }
     }
@@ -257,12 +258,10 @@ pub trait Transaction: Send + Sync {
     /// The same for all keys of some ranges of one table, also for those that do not exist yet.
     fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            for (start, end) in ranges {
+            for range in ranges {
                 let scan = Scan {
-                    start,
-                    end,
                     for_update: true,
-                    ..Scan::default()
+                    ..Scan::of(range)
                 };
                 let mut pages = self.scan(scan).await?;
                 while !pages.next().await?.is_empty() {}

@@ -171,11 +171,9 @@ impl<'a> Constraint<'a> {
         let (mut sweep, mut first) = (Sweep { ahead, open }, None);
         // Only the probes before it can still have the first conflict.
         let mut end = probes.len();
-        while end > 0 {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                break;
-            }
+        while end > 0
+            && let Some(page) = pages.try_next().await?
+        {
             let wanted = self.candidates(page, &mut sweep, probes, counts);
             let keys: Vec<Bytes> = wanted.keys().cloned().collect();
             let mut rest = keys.as_slice();

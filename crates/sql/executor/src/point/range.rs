@@ -180,19 +180,14 @@ impl Reader<'_> {
             }
         }
         let request = Scan {
-            start,
-            end,
             reverse,
-            ..Scan::default()
+            ..Scan::of((start, end))
         };
         let mut pages = txn.scan(request).await?;
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                return Ok(());
-            }
+        while let Some(page) = pages.try_next().await? {
             self.add_entries(page).await?;
         }
+        Ok(())
     }
 
     async fn add_entries(&mut self, entries: Vec<KeyValue>) -> Result<(), Stop> {

@@ -216,14 +216,11 @@ impl<'a> Reader<'a> {
         };
         let mut pages = pages.await?;
         let mut progress = Progress::default();
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                return Ok(progress);
-            }
+        while let Some(page) = pages.try_next().await? {
             progress.note(&page);
             self.emit(page).await?;
         }
+        Ok(progress)
     }
 
     /// The request for entries together with their rows, if the scan needs all these rows.

@@ -17,7 +17,7 @@ use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::inverted::{ItemQuery, entry_prefix};
 use meridian_sql_ir::plan::{ItemSearch, TableScan};
-use meridian_sql_ir::store::{Pages, Scan, Transaction};
+use meridian_sql_ir::store::{Pages, Scan, Transaction, read_all};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use self::merge::{Node, Reach, Window};
@@ -94,14 +94,7 @@ impl List {
                     limit: page as u64,
                     ..Scan::default()
                 };
-                let mut pages = txn.scan(scan).await?;
-                loop {
-                    let more = pages.next().await?;
-                    if more.is_empty() {
-                        break;
-                    }
-                    entries.extend(more);
-                }
+                entries = read_all(txn, scan).await?;
                 self.reach = match entries.last().filter(|_| entries.len() >= page) {
                     Some((_, value)) => Reach::Through(row_key_of(table, self.index, value)),
                     None => Reach::All,

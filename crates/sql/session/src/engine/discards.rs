@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Catalog, Table};
-use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, Scan, Transaction, first_keys};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
@@ -69,13 +69,7 @@ impl TransactionState {
                 continue;
             };
             let (start, end) = rows_of(table);
-            let scan = Scan {
-                start,
-                end,
-                limit: 1,
-                ..Scan::default()
-            };
-            if !committed.scan(scan).await?.next().await?.is_empty() {
+            if !first_keys(&committed, start, end, 1).await?.is_empty() {
                 return refuse(format!("table \"{}\"", table.name));
             }
         }
@@ -150,18 +144,8 @@ impl Discardable {
         for table in replay.discarded() {
             // Rows of a large load can be older than the snapshot, though no table had them yet.
             let is_known = self.catalog.table_stored_at(table.storage).is_some();
-            let (start, end) = rows_of(table);
-            let scan = Scan {
-                start,
-                end,
-                ..Scan::default()
-            };
-            let mut pages = replay.txn.scan(scan).await?;
-            loop {
-                let page = pages.next().await?;
-                if page.is_empty() {
-                    break;
-                }
+            let mut pages = replay.txn.scan(Scan::of(rows_of(table))).await?;
+            while let Some(page) = pages.try_next().await? {
                 let (keys, values): (_, Vec<_>) = page.into_iter().map(|(key, row)| (key, Some(row))).unzip();
                 if !is_known || self.snapshot.get(keys, false).await? != values {
                     let what = format!(

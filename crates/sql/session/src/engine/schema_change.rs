@@ -289,7 +289,7 @@ impl TransactionState {
                     .workspace
                     .scan_ranges(vec![keys::entries(table.storage, index)]))
                 .await?;
-                while let Some(page) = Some(pages.next().await?).filter(|page| !page.is_empty()) {
+                while let Some(page) = pages.try_next().await? {
                     for (key, _) in page {
                         self.workspace.delete(key).await?;
                     }

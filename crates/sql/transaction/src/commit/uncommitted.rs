@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{KeyValue, Transaction, first_keys};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_types::mutation::{Rule, is_broken};
@@ -189,13 +189,8 @@ impl Comparison {
         );
         let mut pages: Vec<Vec<KeyValue>> = Vec::new();
         for at in [self.now, since] {
-            let scan = Scan {
-                start: key.clone(),
-                end: end.clone(),
-                limit: COMPARED_KEYS as u64,
-                ..Scan::default()
-            };
-            pages.push(self.reader(at).await?.scan(scan).await?.next().await?);
+            let reader = self.reader(at).await?;
+            pages.push(first_keys(&*reader, key.clone(), end.clone(), COMPARED_KEYS as u64).await?);
         }
         let equal = pages[0].iter().zip(&pages[1]).take_while(|(new, old)| new == old);
         let firsts = pages.iter().filter_map(|page| Some(page.first()?.0.clone()));

@@ -126,20 +126,8 @@ impl Engine {
                 continue;
             }
             // All rows are its own, and those of a bulk load are not among its writes.
-            let (start, end) = rest;
-            let mut pages = open
-                .txn
-                .scan(Scan {
-                    start,
-                    end,
-                    ..Scan::default()
-                })
-                .await?;
-            loop {
-                let page = pages.next().await?;
-                if page.is_empty() {
-                    break;
-                }
+            let mut pages = open.txn.scan(Scan::of(rest)).await?;
+            while let Some(page) = pages.try_next().await? {
                 let rows: Vec<Bytes> = page.into_iter().map(|(_, row)| row).collect();
                 let missing = run.check_references(child, key, rows, &committed, &env).await?;
                 check_missing(open, parent, missing)?;

@@ -167,22 +167,12 @@ impl Copy {
     async fn add_range(
         &mut self,
         snapshot: &Workspace,
-        (start, end): (Bytes, Bytes),
+        range: (Bytes, Bytes),
         is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
     ) -> SqlResult<()> {
         let chunk_keys = (self.first.options.transactions.commit_keys / 4).max(1);
-        let mut pages = snapshot
-            .scan(Scan {
-                start,
-                end,
-                ..Scan::default()
-            })
-            .await?;
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                return Ok(());
-            }
+        let mut pages = snapshot.scan(Scan::of(range)).await?;
+        while let Some(page) = pages.try_next().await? {
             pace(page.len()).await;
             for (key, value) in page.into_iter().filter(|(key, _)| is_wanted(key)) {
                 self.chunk_bytes += key.len() + value.len();
@@ -192,6 +182,7 @@ impl Copy {
                 }
             }
         }
+        Ok(())
     }
 
     /// Commits the chunk.

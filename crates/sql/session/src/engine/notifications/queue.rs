@@ -203,11 +203,7 @@ impl Reader {
         let txn = begin_reading(store, Some(self.through)).await?;
         let mut pages = txn.scan_ranges(self.unread()).await?;
         let (mut entries, mut ends, mut trimmed, mut bytes) = (Vec::new(), Ends::new(), 0, 0);
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                break;
-            }
+        while let Some(page) = pages.try_next().await? {
             for (key, value) in page {
                 let Some((lane, number)) = split(&key) else {
                     trimmed = trimmed_through(&value);

@@ -221,11 +221,9 @@ impl Checker<'_> {
             .map(|start| (start.clone(), keys::prefix_end(start)))
             .collect();
         let mut pages = self.txn.scan_ranges(ranges).await?;
-        while !wanted.is_empty() {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                break;
-            }
+        while !wanted.is_empty()
+            && let Some(page) = pages.try_next().await?
+        {
             for (key, value) in page {
                 // The key of an entry ends with that of its row.
                 let prefix = key.slice(..key.len().saturating_sub(index.split_entry(&value).0.len()));

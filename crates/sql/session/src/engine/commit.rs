@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_sql_executor::{SequenceState, Waiting};
+use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{Catalog, Object, keys};
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_jobs::Kind;
@@ -16,7 +16,6 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult, interrupt};
 use meridian_types::LockWait;
-use parking_lot::Mutex;
 
 use super::Engine;
 use super::client::EngineSession;
@@ -193,7 +192,7 @@ impl EngineSession {
         });
         let lane = self
             .engine
-            .prepare_commit(open, &self.context, &self.sequences, is_block, is_cautious)
+            .prepare_commit(open, &self.context, is_block, is_cautious)
             .await?;
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
@@ -295,14 +294,13 @@ impl Engine {
         &self,
         open: &TransactionState,
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
         is_block: bool,
         is_cautious: bool,
     ) -> SqlResult<Option<Lane>> {
         if open.needs_refit() {
-            Box::pin(self.refit(open, context, sequences)).await?;
+            Box::pin(self.refit(open, context)).await?;
         }
-        self.check_deferred(open, None, context, sequences).await?;
+        self.check_deferred(open, None, context).await?;
         if context.temporary_schema.is_some() {
             Box::pin(open.delete_rows_on_commit()).await?;
         }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{LockedRow, SequenceState, TableUse};
+use meridian_sql_executor::{LockedRow, TableUse};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, TableWrites, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::{key_values, logged};
@@ -22,7 +22,6 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use parking_lot::Mutex;
 
 use self::publications::OutdatedEvents;
 use super::Engine;
@@ -231,7 +230,6 @@ impl Engine {
         check: CoarseCheck,
         refusal: &Refusal,
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<bool> {
         let Some(key) = refusal.key() else {
             return Ok(false);
@@ -260,7 +258,7 @@ impl Engine {
                 open.workspace.usage(key).await?.since >= Some(written_at)
             }
             CoarseCheck::Guard => {
-                Box::pin(self.recheck_references(open, key, context, sequences)).await?;
+                Box::pin(self.recheck_references(open, key, context)).await?;
                 let since = open.workspace.usage(key).await?.since;
                 since.is_none_or(|since| written_at <= since)
             }

@@ -88,10 +88,7 @@ impl EngineSession {
             let start = self.statement_start().await?;
             let open = self.open.as_ref().ok_or_else(no_transaction)?;
             let checks = open.scope.deferred.lock().clone();
-            let result = self
-                .engine
-                .check_deferred(open, Some(modes), &self.context, &self.sequences)
-                .await;
+            let result = self.engine.check_deferred(open, Some(modes), &self.context).await;
             if !open.scope.held.is_outdated()
                 || repetitions == MAX_REPETITIONS
                 || result.as_ref().is_err_and(has_ended_wait)

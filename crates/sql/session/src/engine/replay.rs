@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use futures::TryStreamExt;
-use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
+use meridian_sql_executor::{Checks, ConstraintModes, Effects};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::encoding::row::undecoded::hash_exactly;
 use meridian_sql_types::error::state;
@@ -122,13 +122,12 @@ impl EngineSession {
         assert!(old.log.is_complete(), "a replay would lose what the log lacks");
         self.cursors.lock().no_replay.clone().map_or(Ok(()), Err)?;
         let cursors = self.cursors.set_aside();
-        // The session keeps its own values unless this run replaces the old one.
-        let rewound = old.log.sequences_before.get().map_or_else(
-            || self.sequences.clone(),
-            |before| Arc::new(Mutex::new(before.clone())),
-        );
         let mut open = self.engine.reopen(old).await?;
-        let mut repeated = self.engine.repeat_steps(old, &mut open, &rewound, skipped).await;
+        // The session keeps its own values unless this run replaces the old one.
+        if let Some(before) = old.log.sequences_before.get() {
+            open.sequences = Arc::new(Mutex::new(before.clone()));
+        }
+        let mut repeated = self.engine.repeat_steps(old, &mut open, skipped).await;
         // Without BEGIN, the statements count as having run just before their commit.
         if matches!(repeated, Ok(true)) && !open.changes.is_empty() && self.block.is_explicit() {
             repeated = Box::pin(open.check_drops(old, &self.context))
@@ -148,7 +147,9 @@ impl EngineSession {
         open.statistics.restore(old.statistics.own_samples());
         open.discardable.clone_from(&old.discardable);
         open.log.loaded.clone_from(&old.log.loaded);
-        let reached = rewound.lock().clone();
+        let reached = std::mem::replace(&mut open.sequences, self.sequences.clone())
+            .lock()
+            .clone();
         *self.sequences.lock() = reached;
         open.set_constraint_modes(&self.block.constraints);
         open.workspace.set_read_only(self.refuses_all_writes());
@@ -167,7 +168,6 @@ impl Engine {
         &self,
         old: &TransactionState,
         open: &mut TransactionState,
-        sequences: &Arc<Mutex<SequenceState>>,
         skipped: Skipped,
     ) -> SqlResult<bool> {
         let (mut loaded, mut savepoints) =
@@ -202,7 +202,7 @@ impl Engine {
             {
                 return Ok(false);
             }
-            let checksum = self.repeat(step, open, sequences).await;
+            let checksum = self.repeat(step, open).await;
             // The session has applied the calls of `set_config()` in the first run.
             step.context.take_requests();
             open.take_nested_changes();
@@ -230,16 +230,11 @@ impl Engine {
     }
 
     /// The frame in which a statement runs again.
-    pub(super) fn frame_of(
-        &self,
-        step: &Step,
-        open: &TransactionState,
-        sequences: &Arc<Mutex<SequenceState>>,
-    ) -> Frame {
+    pub(super) fn frame_of(&self, step: &Step, open: &TransactionState) -> Frame {
         open.note_origin(&step.prepared.statement, &step.context.user);
         open.workspace
             .set_deleting(syntax::is_delete(&step.prepared.statement));
-        let mut run = self.new_run(open, sequences, step.effects.clone());
+        let mut run = self.new_run(open, &open.sequences, step.effects.clone());
         run.is_repeated = true;
         Frame {
             run: Arc::new(run),
@@ -258,15 +253,10 @@ impl Engine {
     }
 
     /// Runs one statement again, and returns the checksum of its result.
-    async fn repeat(
-        &self,
-        step: &Step,
-        open: &mut TransactionState,
-        sequences: &Arc<Mutex<SequenceState>>,
-    ) -> SqlResult<u64> {
+    async fn repeat(&self, step: &Step, open: &mut TransactionState) -> SqlResult<u64> {
         open.set_constraint_modes(&step.constraints);
         let _replaying = step.context.random.replay(step.draws.clone().unwrap_or_default());
-        let frame = self.frame_of(step, open, sequences);
+        let frame = self.frame_of(step, open);
         if lock_table::lock_of(step).is_some() {
             return open.lock_tables(&frame).await.map(|()| step.checksum);
         }

@@ -162,10 +162,7 @@ impl EngineSession {
                     let began = self.contention.retries();
                     facts.can_redo = self.engine.redo(open, rerun, refined).await?;
                     if let Some(check) = refined.filter(|_| facts.can_redo) {
-                        facts.can_redo = self
-                            .engine
-                            .refine(open, check, refusal, &self.context, &self.sequences)
-                            .await?;
+                        facts.can_redo = self.engine.refine(open, check, refusal, &self.context).await?;
                     }
                     if let Some(key) = merged.filter(|_| facts.can_redo) {
                         let passed = Box::pin(self.engine.merge_records(open, key, &self.context)).await;

@@ -215,9 +215,7 @@ impl EngineSession {
         }
         // Deferred constraints must see the rows.
         open.savepoints.clear();
-        self.engine
-            .check_deferred(open, None, &self.context, &self.sequences)
-            .await?;
+        self.engine.check_deferred(open, None, &self.context).await?;
         let (shared, mut statements) = (Arc::<str>::from(text.as_str()), Vec::new());
         for mut parsed in meridian_sql_parser::parse(&text)? {
             if let ast::Statement::Ddl(ddl) = &mut parsed.statement

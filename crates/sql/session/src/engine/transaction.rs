@@ -72,6 +72,8 @@ pub(super) struct TransactionState {
     pub(super) host: Arc<RoutineRuntime>,
     /// The scope of its first statement, which the later ones share.
     pub(super) session: OnceLock<Arc<SessionScope>>,
+    /// What `currval()` and `lastval()` return: its session's values, or a copy during a replay.
+    pub(super) sequences: Arc<Mutex<SequenceState>>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     /// The changes that are known to discard no rows.
@@ -181,6 +183,7 @@ impl Engine {
             )
             .await?;
         open.concurrency = old.concurrency;
+        open.sequences = old.sequences.clone();
         open.trigger_effects.clone_from(&old.trigger_effects);
         if !open.takes_locks() {
             open.limit();
@@ -233,6 +236,7 @@ impl Engine {
             statistics,
             host: Arc::new(host),
             session: OnceLock::new(),
+            sequences: Arc::default(),
             discardable: None,
             without_discards: Examined::default(),
             trigger_effects: None,
@@ -311,19 +315,23 @@ impl Engine {
         run
     }
 
+    /// The executor's state for work that the engine adds to the statements of a transaction.
+    pub(super) fn own_run(&self, open: &TransactionState) -> ExecutionContext {
+        self.new_run(open, &open.sequences, Effects::default())
+    }
+
     /// Runs the deferred checks: those that these modes no longer defer, or at the commit all.
     pub(super) async fn check_deferred(
         &self,
         open: &TransactionState,
         modes: Option<&ConstraintModes>,
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
         if !open.scope.has_checks() {
             return Ok(());
         }
         let env = Arc::new(Env::new(context.clone(), open.catalog.clone()));
-        let mut run = self.new_run(open, sequences, Effects::default());
+        let mut run = self.own_run(open);
         // The commit follows immediately, and validates what they read.
         run.locking.locks_writes &= modes.is_some();
         Box::pin(run.check_deferred(modes, !open.savepoints.is_empty(), &env)).await?;

@@ -320,6 +320,9 @@ impl EngineSession {
         }
         if matches!(what, All | Sequences) {
             self.sequences = Arc::default();
+            if let Some(open) = &mut self.open {
+                open.sequences = self.sequences.clone();
+            }
             // A replay would bring the values back.
             self.forbid_replay(NoReplay::Used("DISCARD SEQUENCES"));
         }
@@ -375,12 +378,7 @@ impl EngineSession {
             Box::pin(self.check_deferred_with_locks(&modes)).await?;
         } else if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
             self.engine
-                .check_deferred(
-                    open,
-                    Some(&self.block.constraints),
-                    &self.context,
-                    &self.sequences,
-                )
+                .check_deferred(open, Some(&self.block.constraints), &self.context)
                 .await?;
         }
         Ok("SET CONSTRAINTS")

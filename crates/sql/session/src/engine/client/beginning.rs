@@ -64,6 +64,7 @@ impl EngineSession {
             .engine
             .open_for(begin, &self.locks, held, budget, self.cursors.clone(), expected)
             .await?;
+        open.sequences = self.sequences.clone();
         if self.is_read_committed() {
             if open.workspace.snapshot().is_none() {
                 open = Box::pin(self.wait_for_version(open)).await?;
@@ -77,7 +78,7 @@ impl EngineSession {
             open.limit();
         }
         for step in std::mem::take(&mut self.block.pending_locks) {
-            let frame = self.engine.frame_of(&step, &open, &self.sequences);
+            let frame = self.engine.frame_of(&step, &open);
             Box::pin(open.lock_tables(&frame)).await?;
             if is_signal(&step) {
                 frame.signal()?;

@@ -11,9 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{
-    Effects, ExecutionContext, NetPass, Records, Refit, SequenceState, lock_on, table_lock,
-};
+use meridian_sql_executor::{ExecutionContext, NetPass, Records, Refit, lock_on, table_lock};
 use meridian_sql_ir::catalog::{Catalog, Event, Table, TableWrites, keys};
 use meridian_sql_ir::events::{Labels, Rewriter};
 use meridian_sql_ir::expr::Env;
@@ -23,7 +21,6 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Lock, LockMode};
-use parking_lot::Mutex;
 
 use super::refit::{CHUNK, as_conflict, changed_schema};
 use crate::engine::Engine;
@@ -304,13 +301,12 @@ impl Engine {
         open: &TransactionState,
         unrecorded: &[&Table],
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<Bytes> {
         if open.refined.events.is_unsendable {
             return Err(changed_schema());
         }
         let env = Env::new(context.clone(), open.catalog.clone());
-        let run = self.new_run(open, sequences, Effects::default());
+        let run = self.own_run(open);
         let omitted = BTreeSet::from_iter(unrecorded.iter().map(|table| table.oid));
         let rewriter = Rewriter::relabelling(&open.refined.events.labels, &open.catalog, omitted)?;
         open.rewrite_events(&run, rewriter).await?;
@@ -337,7 +333,7 @@ impl EngineSession {
         open.workspace.set_read_only(false);
         let followed = self
             .engine
-            .follow_publications(open, &unrecorded, &self.context, &self.sequences)
+            .follow_publications(open, &unrecorded, &self.context)
             .await;
         open.workspace.set_read_only(is_read_only);
         let events = &mut open.refined.events;

@@ -9,13 +9,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Effects, Refit, RefitPass, SequenceState, TableUse};
+use meridian_sql_executor::{Refit, RefitPass, TableUse};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Object, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use parking_lot::Mutex;
 
 use crate::engine::Engine;
 use crate::engine::client::EngineSession;
@@ -38,10 +37,7 @@ impl EngineSession {
         let passes = [RefitPass::Remove, RefitPass::Add];
         // The rows may precede SET TRANSACTION READ ONLY.
         open.workspace.set_read_only(false);
-        let refitted = self
-            .engine
-            .refit_rows(open, &passes, &self.context, &self.sequences)
-            .await;
+        let refitted = self.engine.refit_rows(open, &passes, &self.context).await;
         open.workspace.set_read_only(self.refuses_all_writes());
         let is_undoable = !open.savepoints.is_empty() || !open.host.blocks.lock().is_empty();
         match refitted.map_err(as_conflict) {
@@ -59,24 +55,23 @@ impl Engine {
         &self,
         open: &TransactionState,
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
         // The rows may precede SET TRANSACTION READ ONLY.
         open.workspace.set_read_only(false);
         // Only the last pass reads indexes, and they have all rows by then.
         open.scope.locks.note_refit(false);
-        self.refit_rows(open, &RefitPass::ALL, context, sequences)
+        self.refit_rows(open, &RefitPass::ALL, context)
             .await
             .map_err(as_conflict)?;
         // A rewrite of the events removes the mark that this needs.
         let unrecorded = open.unrecorded_tables().await?;
         if !open.refined.republished.is_empty() {
-            Box::pin(self.republish(open, context, sequences))
+            Box::pin(self.republish(open, context))
                 .await
                 .map_err(as_conflict)?;
         }
         if !open.refined.events.is_empty() {
-            Box::pin(self.follow_publications(open, &unrecorded, context, sequences))
+            Box::pin(self.follow_publications(open, &unrecorded, context))
                 .await
                 .map_err(as_conflict)?;
         }
@@ -93,13 +88,12 @@ impl Engine {
         open: &TransactionState,
         passes: &[RefitPass],
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
         if is_broken(Rule::CompatibleChange) {
             return Ok(());
         }
         let env = Env::new(context.clone(), open.catalog.clone());
-        let mut run = self.new_run(open, sequences, Effects::default());
+        let mut run = self.own_run(open);
         // The commit validates the unique keys, and what the checks read.
         run.locking.locks_writes = false;
         let mut refits = Vec::new();

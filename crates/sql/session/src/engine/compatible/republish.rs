@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::{Effects, ExecutionContext, Refit, SequenceState};
+use meridian_sql_executor::{ExecutionContext, Refit};
 use meridian_sql_ir::catalog::{Compatibility, Table, keys};
 use meridian_sql_ir::events::Rewriter;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
-use parking_lot::Mutex;
 
 use super::refit::changed_schema;
 use crate::engine::Engine;
@@ -20,17 +19,12 @@ const PIECES: usize = 16;
 
 impl Engine {
     /// Brings a writer's events up to the catalog that it has followed.
-    pub(super) async fn republish(
-        &self,
-        open: &TransactionState,
-        context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
-    ) -> SqlResult<()> {
+    pub(super) async fn republish(&self, open: &TransactionState, context: &Arc<Context>) -> SqlResult<()> {
         if is_broken(Rule::EventColumns) {
             return Ok(());
         }
         let env = Env::new(context.clone(), open.catalog.clone());
-        let run = self.new_run(open, sequences, Effects::default());
+        let run = self.own_run(open);
         let mut rewriter = Rewriter::default();
         let outdated = open.outdated_tables()?;
         for table in open.republished_tables()? {

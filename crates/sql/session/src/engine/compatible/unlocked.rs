@@ -6,14 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Effects, SequenceState};
 use meridian_sql_ir::catalog::{Compatibility, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use parking_lot::Mutex;
 
 use super::backfill::{own_value, row_key};
 use super::refit::changed_schema;
@@ -96,7 +94,6 @@ impl Engine {
         open: &TransactionState,
         guard: &Bytes,
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
         let Some(parent) = keys::storage(guard).and_then(|storage| open.catalog.table_stored_at(storage))
         else {
@@ -111,7 +108,7 @@ impl Engine {
             return Ok(());
         }
         let env = Arc::new(Env::new(context.clone(), open.catalog.clone()));
-        let mut run = self.new_run(open, sequences, Effects::default());
+        let mut run = self.own_run(open);
         // The commit follows, and validates the guards.
         run.locking.locks_writes = false;
         let committed = open.workspace.committed();

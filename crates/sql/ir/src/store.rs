@@ -74,6 +74,14 @@ impl Begin {
         }
     }
 
+    /// A transaction that only reads, in the snapshot with this timestamp.
+    pub fn reading_at(snapshot: u64) -> Self {
+        Self {
+            at: Some(snapshot),
+            ..Self::only_reading()
+        }
+    }
+
     /// For the retry after this error. The winner of a conflict may have a timestamp in the future,
     /// and every retry before that time would lose again.
     pub fn after(error: &SqlError) -> Self {

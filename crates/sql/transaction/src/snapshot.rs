@@ -166,10 +166,7 @@ impl Snapshot {
 
     /// Reads an earlier snapshot.
     pub(crate) async fn at(shared: &Transactions, timestamp: u64) -> SqlResult<Arc<Self>> {
-        let begin = Begin {
-            at: Some(timestamp),
-            ..Begin::only_reading()
-        };
+        let begin = Begin::reading_at(timestamp);
         Self::read(shared.store().begin(begin).await?.into(), Vec::new()).await
     }
 

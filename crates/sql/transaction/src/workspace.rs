@@ -479,11 +479,7 @@ impl Workspace {
 
     /// Begins another transaction, which reads one of the earlier snapshots of this one.
     pub async fn begin_reader(&self, snapshot: u64) -> SqlResult<Arc<Self>> {
-        let begin = Begin {
-            at: Some(snapshot),
-            ..Begin::only_reading()
-        };
-        self.shared.begin(begin, Vec::new()).await
+        self.shared.begin(Begin::reading_at(snapshot), Vec::new()).await
     }
 
     /// An epoch of the last statement that has written a key, or else of the first that has had it

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_executor::{LockedRow, TableUse};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, TableWrites, keys};
-use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::{key_values, logged};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlResult};
@@ -302,14 +302,7 @@ impl Engine {
 
     /// Whether committed rows have the unique keys that they had in an earlier snapshot.
     async fn have_same_keys(&self, open: &TransactionState, rows: &[Bytes], since: u64) -> SqlResult<bool> {
-        let begin = Begin {
-            at: Some(since),
-            ..Begin::only_reading()
-        };
-        let earlier = self
-            .transactions
-            .begin_within(self.budget.clone(), begin, Vec::new())
-            .await?;
+        let earlier = open.workspace.begin_reader(since).await?;
         let present = open.workspace.committed();
         let mut are_same = true;
         for chunk in rows.chunks(CHUNK) {

@@ -80,14 +80,9 @@ impl Engine {
             min_start,
             ..Begin::only_reading()
         };
-        let latest = self
-            .transactions
-            .begin_within(self.budget.clone(), begin, Vec::new())
-            .await?;
-        let new = latest.get(rows.clone(), false).await;
-        latest.rollback().await;
+        let new = self.read_in(begin, rows.clone()).await?;
         let mut has_found = false;
-        for ((key, old), new) in rows.iter().zip(old).zip(new?) {
+        for ((key, old), new) in rows.iter().zip(old).zip(new) {
             if old.zip(new).is_some_and(|(old, new)| old != new) {
                 has_found |=
                     self.hot_rows

@@ -248,14 +248,8 @@ impl Engine {
     }
 
     async fn value_at(&self, key: &Bytes, snapshot: u64) -> SqlResult<Option<Bytes>> {
-        let begin = Begin {
-            at: Some(snapshot),
-            ..Begin::only_reading()
-        };
-        let earlier = self.transactions.begin(begin, Vec::new()).await?;
-        let found = value(&*earlier, key).await;
-        earlier.rollback().await;
-        found
+        let found = self.read_in(Begin::reading_at(snapshot), vec![key.clone()]).await;
+        Ok(found?.pop().flatten())
     }
 
     async fn merge_databases(&self, open: &mut TransactionState) -> SqlResult<bool> {

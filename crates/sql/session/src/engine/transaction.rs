@@ -163,6 +163,14 @@ impl Engine {
         .await
     }
 
+    /// Reads keys in a snapshot of its own.
+    pub(super) async fn read_in(&self, begin: Begin, wanted: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+        let reader = self.transactions.begin(begin, Vec::new()).await?;
+        let found = reader.get(wanted, false).await;
+        reader.rollback().await;
+        found
+    }
+
     /// Restarts a transaction, with its locks, in a snapshot that shows what it has locked.
     pub(super) async fn reopen(&self, old: &TransactionState) -> SqlResult<TransactionState> {
         let held = old.scope.held.clone();

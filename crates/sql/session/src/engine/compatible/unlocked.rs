@@ -58,8 +58,9 @@ impl Engine {
                 added.push(holder);
             }
         }
-        let were_free = self.were_free(added, since).await;
-        if logged(were_free, "look for a key in an earlier snapshot") != Some(true) {
+        let earlier = self.read_in(Begin::reading_at(since), added).await;
+        let earlier = logged(earlier, "look for a key in an earlier snapshot");
+        if earlier.is_none_or(|found| found.iter().any(Option::is_some)) {
             return Ok(());
         }
         tracing::trace!(target: PATHS, path = "unlocked-rechecked");
@@ -71,20 +72,6 @@ impl Engine {
             return Err(duplicate(table, &index.name, key, &env));
         }
         Ok(())
-    }
-
-    async fn were_free(&self, wanted: Vec<Bytes>, snapshot: u64) -> SqlResult<bool> {
-        let begin = Begin {
-            at: Some(snapshot),
-            ..Begin::only_reading()
-        };
-        let earlier = self
-            .transactions
-            .begin_within(self.budget.clone(), begin, Vec::new())
-            .await?;
-        let found = earlier.get(wanted, false).await?;
-        earlier.rollback().await;
-        Ok(found.iter().all(Option::is_none))
     }
 
     /// Checks all its references to the table of a guard key in the present snapshot. One guard

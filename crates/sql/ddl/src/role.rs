@@ -20,7 +20,7 @@ use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::store::{Transaction, read_key};
 use meridian_sql_parser::ast::RoleStatement;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{MAINTAIN, READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
@@ -195,12 +195,7 @@ impl<'a> Ddl<'a> {
 
 /// The time of the last removal that the snapshot has applied. The commit fails if it changes.
 pub async fn applied_removals(txn: &dyn Transaction) -> SqlResult<u64> {
-    match txn
-        .get(vec![keys::applied_removal()], true)
-        .await?
-        .pop()
-        .flatten()
-    {
+    match read_key(txn, keys::applied_removal(), true).await? {
         None => Ok(0),
         Some(bytes) => bytes
             .as_ref()

@@ -210,6 +210,11 @@ pub async fn last_key(txn: &dyn Transaction, start: Bytes, end: Bytes) -> SqlRes
     Ok(pages.next().await?.pop().map(|(key, _)| key))
 }
 
+/// The value of one key. `for_update`: the commit fails if another transaction writes the key.
+pub async fn read_key(txn: &dyn Transaction, key: Bytes, for_update: bool) -> SqlResult<Option<Bytes>> {
+    Ok(txn.get(vec![key], for_update).await?.pop().flatten())
+}
+
 /// Reads all keys of a range.
 pub async fn read_range(txn: &dyn Transaction, range: (Bytes, Bytes)) -> SqlResult<Vec<KeyValue>> {
     read_all(txn, Scan::of(range)).await

@@ -11,13 +11,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Catalog, Table};
-use meridian_sql_ir::store::{Begin, Scan, Transaction, first_keys};
+use meridian_sql_ir::store::{Begin, Scan, Transaction, first_keys, read_key};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::Engine;
 use super::locks::{changed_tables, rows_of};
-use super::shared_records::value;
 use super::transaction::TransactionState;
 
 /// The rows that a transaction block may discard: those from before its first such statement.
@@ -79,8 +78,8 @@ impl TransactionState {
         if !self.workspace.usage(&record.key()).await?.is_written {
             return Ok(());
         }
-        let base = record.decode(value(&committed, &record.key()).await?)?;
-        let ours = record.decode(value(&*self.txn, &record.key()).await?)?;
+        let base = record.decode(read_key(&committed, record.key(), false).await?)?;
+        let ours = record.decode(read_key(&*self.txn, record.key(), false).await?)?;
         let was_removed = |name: &str| {
             let known = context.roles.committed();
             known.is_some_and(|known| {

@@ -15,7 +15,7 @@ use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::subscriptions::Subscription;
 use meridian_sql_ir::catalog::{self, Database, Survey, keys};
 use meridian_sql_ir::records::{decode, load_range};
-use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_ir::store::{Begin, Transaction, read_key};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::roles::{Record, Roles};
 use meridian_sql_types::{Context, SqlResult};
@@ -63,10 +63,6 @@ pub(super) async fn count_uses(txn: &dyn Transaction, current: u32, role: &str) 
     Ok(count)
 }
 
-pub(super) async fn value(txn: &dyn Transaction, key: &Bytes) -> SqlResult<Option<Bytes>> {
-    Ok(txn.get(vec![key.clone()], false).await?.pop().flatten())
-}
-
 impl TransactionState {
     /// Whether [`Engine::merge_records`] may resolve a conflict on this key.
     pub(super) fn may_merge_record(&self, key: &Bytes, context: &Context) -> bool {
@@ -106,7 +102,7 @@ impl TransactionState {
             return Ok(());
         }
         let committed = self.workspace.committed();
-        if let Some(version) = value(&committed, &key).await? {
+        if let Some(version) = read_key(&committed, key.clone(), false).await? {
             self.txn.put(key.clone(), version).await?;
             catalog::touch_at(&*self.txn, current, other).await?;
             self.pass_record(key);
@@ -191,7 +187,7 @@ impl Engine {
         context: &Context,
     ) -> SqlResult<Option<Arc<Roles>>> {
         let committed = open.workspace.committed();
-        let theirs = record.decode(value(&committed, &record.key()).await?)?;
+        let theirs = record.decode(read_key(&committed, record.key(), false).await?)?;
         // Its commit will not look at these removals again, so it must have stored none of them.
         if applied_removals(&committed).await? < theirs.last_removal()
             || open.check_removals(context).await.is_err()
@@ -199,7 +195,7 @@ impl Engine {
         {
             return Ok(None);
         }
-        let merged = record.decode(value(&*open.txn, &record.key()).await?)?;
+        let merged = record.decode(read_key(&*open.txn, record.key(), false).await?)?;
         Ok(Some(Arc::new(merged.edited_from(Arc::new(theirs)))))
     }
 
@@ -243,7 +239,7 @@ impl Engine {
         Ok(Some(Versions {
             base: self.value_at(key, since).await?,
             hidden: self.value_at(key, since.max(consulted)).await?,
-            theirs: value(&committed, key).await?,
+            theirs: read_key(&committed, key.clone(), false).await?,
         }))
     }
 
@@ -298,7 +294,7 @@ impl Engine {
         else {
             return Ok(true);
         };
-        let written = value(&*open.txn, &key).await?;
+        let written = read_key(&*open.txn, key.clone(), false).await?;
         let (base, ours) = (record.decode(replaced.clone())?, record.decode(written.clone())?);
         if open.has_consulted_outdated(&base, &record.decode(hidden)?) {
             return Ok(false);
@@ -352,7 +348,7 @@ impl Engine {
 
     async fn merge_settings(&self, open: &TransactionState, record: &dyn Record) -> SqlResult<bool> {
         let txn = &*open.txn;
-        let roles = record.decode(value(txn, &record.key()).await?)?;
+        let roles = record.decode(read_key(txn, record.key(), false).await?)?;
         let committed = open.workspace.committed();
         // RESET deletes a record that becomes empty.
         let mut all = BTreeMap::new();

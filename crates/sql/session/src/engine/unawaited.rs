@@ -16,7 +16,7 @@ use bytes::Bytes;
 use meridian_sql_executor::{Reference, Waiting, constraint_names, lock_on, wait_event};
 use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::Begin;
+use meridian_sql_ir::store::{Begin, read_key};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
@@ -96,13 +96,7 @@ impl TransactionState {
             return Ok(false);
         };
         if self.workspace.usage(key).await?.is_written {
-            let is_taken = now
-                .txn
-                .get(vec![key.clone()], false)
-                .await?
-                .pop()
-                .flatten()
-                .is_some();
+            let is_taken = read_key(&*now.txn, key.clone(), false).await?.is_some();
             return match index_with(table, key).filter(|_| is_taken) {
                 Some(index) => Err(duplicate(table, &index.name, key, env)),
                 None => Ok(false),

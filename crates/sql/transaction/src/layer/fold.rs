@@ -17,7 +17,7 @@ use futures::channel::oneshot;
 use futures::future::{BoxFuture, Shared};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
+use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation, read_key};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
@@ -76,12 +76,7 @@ pub(crate) fn note_commit(shared: &Transactions, snapshot: &Snapshot) {
 }
 
 async fn is_busy(txn: &dyn Transaction, number: u32) -> SqlResult<bool> {
-    Ok(txn
-        .get(vec![busy_key(number)], false)
-        .await?
-        .pop()
-        .flatten()
-        .is_some())
+    Ok(read_key(txn, busy_key(number), false).await?.is_some())
 }
 
 async fn ask_to_give_way(txn: Arc<dyn Transaction>, number: u32) -> SqlResult<((), Vec<Write>)> {

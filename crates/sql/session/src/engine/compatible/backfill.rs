@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
-use meridian_sql_ir::store::{Transaction, pace};
+use meridian_sql_ir::store::{Transaction, pace, read_key};
 use meridian_sql_types::SqlResult;
 
 use crate::engine::Engine;
@@ -30,7 +30,10 @@ impl Engine {
         let Some((table, index)) = found else {
             return Ok(false);
         };
-        let written = vec![(refused.clone(), own_value(open, refused).await?)];
+        let written = vec![(
+            refused.clone(),
+            read_key(&*open.txn, refused.clone(), false).await?,
+        )];
         let found = self.replacing_keys(open, table, index, written).await?;
         Ok(!found.is_empty() && self.pass_entries(open, table, index, found).await?)
     }
@@ -128,7 +131,7 @@ impl Engine {
                 return Ok(false);
             }
         }
-        let Some(row) = own_value(open, &holder).await? else {
+        let Some(row) = read_key(&*open.txn, holder.clone(), false).await? else {
             return Ok(true);
         };
         // The holder may have kept its values, and the key was written for a duplicate of it.
@@ -140,11 +143,6 @@ impl Engine {
                 .all(|(needed, value)| needed != key || own.as_ref() == Some(value))
         }))
     }
-}
-
-/// What the transaction has written to a key.
-pub(super) async fn own_value(open: &TransactionState, key: &Bytes) -> SqlResult<Option<Bytes>> {
-    Ok(open.txn.get(vec![key.clone()], false).await?.pop().flatten())
 }
 
 /// The key of the row that an entry's value names.

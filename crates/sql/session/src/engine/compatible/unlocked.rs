@@ -8,12 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Compatibility, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, Scan, Transaction, read_key};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 
-use super::backfill::{own_value, row_key};
+use super::backfill::row_key;
 use super::refit::changed_schema;
 use crate::engine::Engine;
 use crate::engine::locks::rows_of;
@@ -43,7 +43,9 @@ impl Engine {
                 .workspace
                 .checks_within(&(key.clone(), keys::prefix_end(key)));
         let since = open.workspace.usage(key).await?.since.filter(|_| !is_checked);
-        let (Some((table, index)), Some(since), Some(_)) = (found, since, own_value(open, key).await?) else {
+        let (Some((table, index)), Some(since), Some(_)) =
+            (found, since, read_key(&*open.txn, key.clone(), false).await?)
+        else {
             return Ok(());
         };
         let committed = open.workspace.committed();

@@ -20,7 +20,7 @@ use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{self, Catalog, Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{
-    Attempts, Begin, KeyValue, Scan, Store, Transaction, first_keys, pace, read_range,
+    Attempts, Begin, KeyValue, Scan, Store, Transaction, first_keys, pace, read_key, read_range,
 };
 use meridian_sql_transaction::{Workspace, listed_layers, logged};
 use meridian_sql_types::error::state;
@@ -233,12 +233,7 @@ impl Copy {
     /// A transaction that commits only while the copy has its mark.
     async fn transaction(&self, begin: Begin) -> SqlResult<Box<dyn Transaction>> {
         let txn = self.first.store.begin(begin).await?;
-        match txn
-            .get(vec![keys::unfinished_copy(self.number)], true)
-            .await?
-            .pop()
-            .flatten()
-        {
+        match read_key(&*txn, keys::unfinished_copy(self.number), true).await? {
             Some(_) => Ok(txn),
             None => Err(SqlError::new(
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_ir::store::{Begin, ChecksSince, OnCommit, Store, Transaction};
+use meridian_sql_ir::store::{Begin, ChecksSince, CommitOptions, OnCommit, Store, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Key, Write};
@@ -17,6 +17,34 @@ const LONGEST_PAUSE_MS: u64 = 2_000;
 /// A write for [`commit`]. `None` deletes the key.
 pub(crate) fn write(key: Bytes, value: Option<Bytes>) -> Write {
     Write { key: Key(key), value }
+}
+
+/// Lets a commit pass the locks of sessions. `deferred_bytes`: what must follow this commit. With
+/// 0, a full disk admits it as a fold.
+pub(crate) fn ignore_locks(txn: &dyn Transaction, deferred_bytes: usize) {
+    if let Some(validation) = txn.validation() {
+        validation.set_commit_options(CommitOptions {
+            ignores_locks: true,
+            deferred_bytes: deferred_bytes as u64,
+            ..CommitOptions::default()
+        });
+    }
+}
+
+/// Writes that leave these keys as they are, so that whoever checks one sees the commit.
+pub(crate) async fn rewrites(txn: &dyn Transaction, keys: &[Bytes]) -> SqlResult<Vec<Write>> {
+    const KEYS_PER_READ: usize = 1_000;
+    let mut writes = Vec::new();
+    for chunk in keys.chunks(KEYS_PER_READ) {
+        let values = txn.get(chunk.to_vec(), false).await?;
+        writes.extend(
+            chunk
+                .iter()
+                .zip(values)
+                .map(|(key, value)| write(key.clone(), value)),
+        );
+    }
+    Ok(writes)
 }
 
 /// Commits a transaction with its last writes and checks, in one call if the store allows it.

@@ -12,9 +12,7 @@ use meridian_types::Write;
 
 use super::Commit;
 use super::partition::PartitionedWrites;
-use crate::pipeline::write;
-
-const FENCES_PER_READ: usize = 1_000;
+use crate::pipeline::rewrites;
 
 impl PartitionedWrites {
     /// Takes out the fences, and returns their tables.
@@ -37,12 +35,7 @@ impl Commit {
         // A commit with many tables checks this key instead of their fences.
         let list = keys::layers();
         touched.extend(writes.iter().all(|write| write.key.0 != list).then_some(list));
-        for chunk in touched.chunks(FENCES_PER_READ) {
-            let values = self.snapshot.txn.get(chunk.to_vec(), false).await?;
-            for (key, value) in chunk.iter().zip(values) {
-                writes.push(write(key.clone(), value));
-            }
-        }
+        writes.extend(rewrites(&*self.snapshot.txn, &touched).await?);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, Table, decode_descriptor, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{ChecksSince, CommitOptions, Transaction};
+use meridian_sql_ir::store::{ChecksSince, Transaction};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::Write;
@@ -22,7 +22,7 @@ use super::{CommitPhase, validation};
 use crate::block::Version;
 use crate::lease::Lease;
 use crate::overlay::Writes;
-use crate::pipeline::{persist, write};
+use crate::pipeline::{ignore_locks, persist, write};
 use crate::throttle::Staging;
 use crate::workspace::{Size, is_row_key};
 use crate::{CHUNK_BYTES, Span, Workspace, successor};
@@ -143,17 +143,6 @@ fn needs_other_id() -> SqlError {
     Refusal::Outdated.error().detail(what)
 }
 
-/// The large transaction itself may have locked the descriptor and the keys. `deferred_bytes`:
-/// what must follow this commit. With 0, a full disk would admit it as a fold.
-fn ignore_locks(txn: &dyn Transaction, deferred_bytes: usize) -> SqlResult<()> {
-    validation(txn)?.set_commit_options(CommitOptions {
-        ignores_locks: true,
-        deferred_bytes: deferred_bytes as u64,
-        ..CommitOptions::default()
-    });
-    Ok(())
-}
-
 impl Workspace {
     /// Declares that this attempt to commit replaces the catalog `committed` with `own`.
     pub fn declare_catalog(&self, committed: &Catalog, own: &Catalog) {
@@ -252,7 +241,8 @@ impl Workspace {
             let mut found = txn
                 .get(vec![lease.mark.clone(), keys::descriptor(table)], true)
                 .await?;
-            ignore_locks(&*txn, size.bytes)?;
+            // The large transaction itself may have locked the descriptor and the keys.
+            ignore_locks(&*txn, size.bytes);
             let (descriptor, mark) = (found.pop().flatten(), found.pop().flatten());
             if mark.is_some() {
                 // An attempt with an unknown outcome may have stored it.
@@ -290,7 +280,7 @@ impl Workspace {
                     // A chunk must not land after its lease, when the id may be another index's.
                     let mark = txn.get(vec![lease.mark.clone()], true).await?.pop();
                     lease.check(mark.flatten().as_ref())?;
-                    ignore_locks(&*txn, lease.mark.len())?;
+                    ignore_locks(&*txn, lease.mark.len());
                     Ok((validation(&*txn)?.snapshot(), chunk.clone()))
                 };
                 persist(&*store, work).await

@@ -17,7 +17,7 @@ use futures::channel::oneshot;
 use futures::future::{BoxFuture, Shared};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation, read_key};
+use meridian_sql_ir::store::{Begin, Transaction, Validation, read_key};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
@@ -27,7 +27,7 @@ use super::list::{allow_fold, relist};
 use super::pace::{IN_FLIGHT, Pace, Step};
 use super::{Layer, List, block_keys, busy_key, fence_value, is_leased, joined, revoke};
 use crate::block::{Block, BlockInfo};
-use crate::pipeline::{Pipeline, persist, write};
+use crate::pipeline::{Pipeline, ignore_locks, persist, write};
 use crate::snapshot::Snapshot;
 use crate::{Throttle, Transactions, logged};
 
@@ -302,16 +302,6 @@ async fn fold_in_chunks(
     pipeline.finish().await
 }
 
-/// A session may have locked a row, and wait at its commit for the end of this fold.
-fn ignore_locks(txn: &dyn Transaction) {
-    if let Some(validation) = txn.validation() {
-        validation.set_commit_options(CommitOptions {
-            ignores_locks: true,
-            ..CommitOptions::default()
-        });
-    }
-}
-
 /// What the transaction of a chunk has read.
 struct Found {
     has_blocks: bool,
@@ -347,7 +337,8 @@ async fn fold_chunk(
         writes.extend(keys_of(index).map(|key| write(key, None)));
     }
     writes.sort_by(|a, b| a.key.cmp(&b.key));
-    ignore_locks(&*txn);
+    // A session may have locked a row, and wait at its commit for the end of this fold.
+    ignore_locks(&*txn, 0);
     let found = Found {
         has_blocks: !writes.is_empty(),
         is_asked: parts.next().flatten().is_some(),
@@ -377,6 +368,6 @@ async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<((), Vec<
     for key in layer.page_keys().chain(busy) {
         writes.push(write(key, None));
     }
-    ignore_locks(&*txn);
+    ignore_locks(&*txn, 0);
     Ok(((), writes))
 }

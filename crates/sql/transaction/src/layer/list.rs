@@ -15,16 +15,14 @@ use meridian_types::mutation::{Rule, is_broken};
 use super::Layer;
 use crate::Transactions;
 use crate::block::damaged;
-use crate::commit::validation;
 use crate::lease::check_mark;
-use crate::pipeline::{persist, write};
+use crate::pipeline::{ignore_locks, persist, rewrites, write};
 
 const FORMAT: u8 = 1;
 /// From cluster version 14, and only while there are announcements.
 const ANNOUNCING_FORMAT: u8 = 2;
 /// From cluster version 18, and only while there are undo layers.
 const UNDO_FORMAT: u8 = 3;
-const FENCES_PER_READ: usize = 1_000;
 
 /// The value of [`keys::layers`].
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -119,18 +117,8 @@ fn pass_locks_and_reserve(txn: &dyn Transaction) {
 
 /// Writes the list, and the fences of a layer as they are, so that later writers see the list.
 pub(super) async fn relist(txn: &dyn Transaction, list: &List, layer: &Layer) -> SqlResult<Vec<Write>> {
-    let mut writes = vec![list.to_write()];
-    for tables in layer.tables.chunks(FENCES_PER_READ) {
-        let fences: Vec<Bytes> = tables.iter().copied().map(keys::fence).collect();
-        let values = txn.get(fences.clone(), false).await?;
-        writes.extend(
-            fences
-                .into_iter()
-                .zip(values)
-                .map(|(key, value)| write(key, value)),
-        );
-    }
-    Ok(writes)
+    let fences = Vec::from_iter(layer.tables.iter().copied().map(keys::fence));
+    Ok([vec![list.to_write()], rewrites(txn, &fences).await?].concat())
 }
 
 /// Lists a staged layer as announced.
@@ -157,11 +145,7 @@ pub(crate) async fn list_undo(shared: &Transactions, layer: &Layer, bytes: usize
         list.published.push(layer.clone());
         let mut writes = relist(&*txn, &list, layer).await?;
         writes.push(write(keys::garbage(layer.number), None));
-        validation(&*txn)?.set_commit_options(CommitOptions {
-            ignores_locks: true,
-            deferred_bytes: bytes as u64,
-            ..CommitOptions::default()
-        });
+        ignore_locks(&*txn, bytes);
         Ok((true, writes))
     };
     persist(&**shared.store(), work).await

@@ -10,7 +10,6 @@
 //! |---|---|
 //! | `spi` | the user, the settings and the catalog of one call |
 //! | `generation` | what calls share while those stay the same |
-//! | `expressions` | simple expressions and casts |
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `unplanned` | those that have no plan |
 //! | `subtransaction` | blocks that handle errors |
@@ -26,7 +25,6 @@
 mod at_once;
 mod detached;
 mod embedded;
-mod expressions;
 mod generation;
 pub(crate) mod inspection;
 mod interpreter;

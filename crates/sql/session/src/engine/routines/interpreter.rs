@@ -4,10 +4,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use futures::TryFutureExt;
+use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Shape, Variables};
 use meridian_sql_executor::{ExecutionContext, Rows};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Env, Fields};
+use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_parser::plpgsql::Handlers;
 use meridian_sql_plpgsql::{
@@ -19,6 +21,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::at_once::HandledWaits;
 use super::embedded::require_same_fields;
+use super::spi::Present;
 use super::statements::Reading;
 use super::{Embedded, Spi, Subtransaction};
 use crate::engine::cursor::Caller;
@@ -43,7 +46,11 @@ impl plpgsql::Spi for Spi {
     }
 
     fn conversion(&self, from: Type, to: Type) -> SqlResult<Option<Arc<Simple>>> {
-        self.cast_between(from, to)
+        if fits(from, to) {
+            return Ok(None);
+        }
+        let (generation, env) = self.with_state(|state| (state.generation.clone(), state.env.clone()))?;
+        generation.cast(from, to, &env).map(Some)
     }
 
     fn frame(&self) -> SqlResult<Frame> {
@@ -96,17 +103,36 @@ impl plpgsql::Spi for Spi {
         Ok(self.compiled(routine, key)?.plpgsql.clone())
     }
 
-    fn cast(&self, value: Datum, from: Type, to: Type) -> impl Future<Output = SqlResult<Datum>> {
-        self.cast(value, from, to)
+    async fn cast(&self, value: Datum, from: Type, to: Type) -> SqlResult<Datum> {
+        if fits(from, to) || value.is_null() && to.oid.built_in().is_some() {
+            return Ok(value);
+        }
+        let (generation, env) = self.with_state(|state| (state.generation.clone(), state.env.clone()))?;
+        let (cast, row) = (generation.cast(from, to, &env)?, [value]);
+        match cast.can_wait {
+            true => self.waiting(&cast, &row, &env).await,
+            false => cast.expr.eval(&row, &env),
+        }
     }
 
-    fn value(
+    async fn value(
         &self,
-        statement: &Embedded,
+        query: &Embedded,
         variables: &dyn Variables,
         values: &[Datum],
-    ) -> impl Future<Output = SqlResult<(Datum, Shape)>> {
-        self.value(statement, variables, values)
+    ) -> SqlResult<(Datum, Shape)> {
+        let present = self.present()?;
+        let locks_alone = || self.locks_by_statement() || self.has_own_waits(&present.env.context);
+        let simple = match self.expression_in(&present, query, variables) {
+            Expression::Simple(simple) if !(simple.can_wait && locks_alone()) => simple,
+            _ => return Box::pin(self.computed_value(query, variables)).await,
+        };
+        pace(STATEMENT_ROWS).await;
+        let value = match simple.can_wait {
+            true => self.waiting(&simple, values, &present.env).await?,
+            false => simple.expr.eval(values, &present.env)?,
+        };
+        Ok((value, simple.shape.clone()))
     }
 
     async fn run(
@@ -207,4 +233,38 @@ impl plpgsql::Frame for Frame {
     fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {
         self.binder(text)
     }
+}
+
+impl Spi {
+    /// What the plan of a query is. The implied reads of a simple one count from here on.
+    fn expression_in(&self, present: &Present, query: &Embedded, variables: &dyn Variables) -> Expression {
+        let Some(planned) = query.planned(present, variables) else {
+            return Expression::Unplanned;
+        };
+        let Some(simple) = planned.expression() else {
+            return Expression::Query;
+        };
+        for number in &planned.statement.properties.implied_reads {
+            self.level().run.transaction.locks.note_read(*number);
+        }
+        Expression::Simple(simple.clone())
+    }
+
+    /// An expression that calls routines sees the tables as a statement of the body would.
+    fn waiting<'a>(
+        &'a self,
+        simple: &'a Simple,
+        row: &'a [Datum],
+        env: &'a Arc<Env>,
+    ) -> BoxFuture<'a, SqlResult<Datum>> {
+        Box::pin(async move {
+            let run = self.level().statement_run(self.is_volatile);
+            run.eval(&simple.expr, row, env).await
+        })
+    }
+}
+
+/// Whether every value of one type is one of the other.
+fn fits(from: Type, to: Type) -> bool {
+    from == to || from.oid == to.oid && to.modifier < 0
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_sql_binder::{Checks, Clause};
 use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::expr::Fields;
+use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::session::{Prepared, ResultColumn, Statement};
@@ -64,7 +64,7 @@ impl EngineSession {
         self.before_statement(statement).await?;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
-        let (prepared, uses) = infer_with_uses(prepared, tree, &catalog, &self.context, &search_path)?;
+        let (prepared, uses) = infer(prepared, tree, &catalog, &self.context, &search_path)?;
         self.transaction().await?.note_prepared(&uses);
         Ok(prepared)
     }
@@ -83,7 +83,7 @@ pub(super) fn with_given_types(statement: &Arc<Statement>, given: &[Oid]) -> Pre
 }
 
 /// In the protocol, a parameter whose type nothing determines is a text.
-pub(super) fn settle_types(prepared: &mut Prepared) {
+fn settle_types(prepared: &mut Prepared) {
     for ty in prepared.parameters.iter_mut().filter(|ty| **ty == Oid::UNKNOWN) {
         *ty = Oid::TEXT;
     }
@@ -121,19 +121,24 @@ pub(super) fn utility_columns(
     })
 }
 
-/// Binds a statement for the types of its parameters and its columns.
-pub(super) fn infer(
-    prepared: Prepared,
-    tree: &Tree,
-    catalog: &Catalog,
-    context: &Arc<Context>,
+/// Describes a statement without a snapshot. It is bound only if it may have parameters.
+pub(super) fn describe_in(
+    statement: &Arc<Statement>,
+    given: &[Oid],
+    env: &Env,
     search_path: &[Oid],
 ) -> SqlResult<Prepared> {
-    infer_with_uses(prepared, tree, catalog, context, search_path).map(|(prepared, _)| prepared)
+    let mut prepared = with_given_types(statement, given);
+    // A later use of a parameter can decide the type of an earlier one.
+    if let Some(tree) = syntax::tree(statement).filter(|_| syntax::source(statement).contains('$')) {
+        (prepared, _) = infer(prepared, tree, &env.catalog, &env.context, search_path)?;
+    }
+    settle_types(&mut prepared);
+    Ok(prepared)
 }
 
-/// The same, with the relations that the statement uses.
-fn infer_with_uses(
+/// Binds a statement for the types of its parameters, its columns, and the relations that it uses.
+pub(super) fn infer(
     mut prepared: Prepared,
     tree: &Tree,
     catalog: &Catalog,

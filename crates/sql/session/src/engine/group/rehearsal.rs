@@ -19,7 +19,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult, interrupt};
 
 use super::is_plain;
 use crate::engine::Engine;
-use crate::engine::describe::{infer, settle_types, with_given_types};
+use crate::engine::describe::{describe_in, with_given_types};
 use crate::engine::frame::{Frame, parameter_values};
 use crate::engine::plans::{Plannable, StatementPlan};
 use crate::engine::statement::Outcome;
@@ -168,18 +168,8 @@ impl<'a> Rehearsal<'a> {
         let [statement] = statements.as_slice() else {
             return Err(not_plain());
         };
-        let mut prepared = with_given_types(statement, types);
-        if let Some(tree) = syntax::tree(statement).filter(|_| text.contains('$')) {
-            prepared = infer(
-                prepared,
-                tree,
-                &self.open.catalog,
-                context,
-                &self.first.search_path,
-            )?;
-        }
-        settle_types(&mut prepared);
-        Ok(Arc::new(prepared))
+        let env = Env::new(context.clone(), self.open.catalog.clone());
+        describe_in(statement, types, &env, &self.first.search_path).map(Arc::new)
     }
 
     fn frame(&self, (prepared, values): Invocation) -> SqlResult<Frame> {

@@ -21,7 +21,7 @@ use super::templates::Template;
 use super::{Bound, Destination, Plannable, StatementPlan};
 use crate::engine::block::Arrival;
 use crate::engine::client::{EngineSession, search_path_of};
-use crate::engine::describe::{infer, result_columns, settle_types, with_given_types};
+use crate::engine::describe::{describe_in, result_columns};
 use crate::engine::frame::Frame;
 use crate::syntax;
 
@@ -173,12 +173,7 @@ impl PlanCache {
 /// Binds a statement for both its description and its plan.
 fn bind(statement: &Arc<Statement>, dml: &Dml, given: &[Oid], env: &Env) -> SqlResult<(Prepared, Bound)> {
     let path = search_path_of(&env.context, &env.catalog);
-    let mut prepared = with_given_types(statement, given);
-    // A later use of a parameter can decide the type of an earlier one.
-    if let Some(tree) = syntax::tree(statement).filter(|_| syntax::source(statement).contains('$')) {
-        prepared = infer(prepared, tree, &env.catalog, &env.context, &path)?;
-    }
-    settle_types(&mut prepared);
+    let mut prepared = describe_in(statement, given, env, &path)?;
     let types = prepared.parameters.clone();
     let mut binder =
         meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &path, &statement.text, types);

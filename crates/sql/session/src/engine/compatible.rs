@@ -26,6 +26,7 @@ use meridian_types::mutation::{PATHS, Rule, is_broken};
 use self::publications::OutdatedEvents;
 use super::Engine;
 use super::catalog_merge::with_names_of;
+use super::conflict_queue::index_with;
 use super::locks::{CHUNK, conflicting_markers};
 use super::transaction::TransactionState;
 
@@ -73,11 +74,8 @@ impl TransactionState {
         if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
             return Some(CoarseCheck::KeyShare);
         }
-        let mut secondary = self
-            .shared_table(storage)
-            .into_iter()
-            .flat_map(|table| table.indexes.iter().skip(1));
-        if secondary.any(|index| index.is_unique && Some(index.id) == keys::index_of(key))
+        let found = index_with(&self.before, key);
+        if found.is_some_and(|(table, index)| index.is_unique && index.id != table.indexes[0].id)
             && self.workspace.has_weak_locks()
         {
             return Some(CoarseCheck::Entry);

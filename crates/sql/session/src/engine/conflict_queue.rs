@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, table_lock, wait_event};
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, Index, Table, keys};
 use meridian_sql_transaction::hot_rows::Change;
 use meridian_sql_transaction::retry::{Refusals, Rerun};
 use meridian_sql_transaction::{Usage, logged};
@@ -283,6 +283,15 @@ fn is_version(key: &Bytes) -> bool {
     keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage))
 }
 
+/// The table and the index to which a key belongs, unless they were dropped or rebuilt.
+pub(super) fn index_with<'c>(catalog: &'c Catalog, key: &[u8]) -> Option<(&'c Table, &'c Index)> {
+    let (table, id) = (
+        catalog.table_stored_at(keys::storage(key)?)?,
+        keys::index_of(key)?,
+    );
+    Some((table, table.indexes.iter().find(|index| index.id == id)?))
+}
+
 /// Whether an error is the end of a wait for a lock, which a newer snapshot would not avoid.
 pub(super) fn has_ended_wait(error: &SqlError) -> bool {
     [state::DEADLOCK_DETECTED, state::LOCK_NOT_AVAILABLE].contains(&error.code)
@@ -320,20 +329,13 @@ fn watched(locks: &[Lock]) -> Vec<KeyRange> {
 impl TransactionState {
     /// Whether a key is a row or an entry of a unique index.
     pub(super) fn is_unique_key(&self, key: &Bytes) -> bool {
-        let table = keys::storage(key).and_then(|storage| self.shared_table(storage));
-        let mut indexes = table
-            .into_iter()
-            .flat_map(|table| table.indexes.iter().enumerate());
-        indexes.any(|(position, index)| {
-            Some(index.id) == keys::index_of(key) && (position == 0 || index.is_unique)
-        })
+        index_with(&self.before, key)
+            .is_some_and(|(table, index)| index.is_unique || index.id == table.indexes[0].id)
     }
 
     /// Whether a key is an entry of an index that is being built.
     fn is_in_new_index(&self, key: &Bytes) -> bool {
-        let table = keys::storage(key).and_then(|storage| self.shared_table(storage));
-        let mut indexes = table.into_iter().flat_map(|table| table.indexes.iter());
-        indexes.any(|index| index.is_building && Some(index.id) == keys::index_of(key))
+        index_with(&self.before, key).is_some_and(|(_, index)| index.is_building)
     }
 
     /// Whether only the writers of one row and the builder of its index write a key.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Reference, Waiting, constraint_names, lock_on, wait_event};
-use meridian_sql_ir::catalog::{Index, Table, keys};
+use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, read_key};
 use meridian_sql_transaction::logged;
@@ -25,7 +25,7 @@ use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::Engine;
 use super::client::EngineSession;
-use super::conflict_queue::has_ended_wait;
+use super::conflict_queue::{has_ended_wait, index_with};
 use super::plans::Properties;
 use super::replay::NoReplay;
 use super::statement::Command;
@@ -97,8 +97,8 @@ impl TransactionState {
         };
         if self.workspace.usage(key).await?.is_written {
             let is_taken = read_key(&*now.txn, key.clone(), false).await?.is_some();
-            return match index_with(table, key).filter(|_| is_taken) {
-                Some(index) => Err(duplicate(table, &index.name, key, env)),
+            return match index_with(&now.before, key).filter(|_| is_taken) {
+                Some((_, index)) => Err(duplicate(table, &index.name, key, env)),
                 None => Ok(false),
             };
         }
@@ -110,7 +110,7 @@ impl TransactionState {
         }
         let wanted: Vec<Bytes> = references.iter().map(|reference| reference.key.clone()).collect();
         // After a REINDEX, the old entries no longer tell which rows exist.
-        if wanted.iter().any(|key| index_with(table, key).is_none()) {
+        if wanted.iter().any(|key| index_with(&now.before, key).is_none()) {
             return Ok(false);
         }
         let found = now.txn.get(wanted, false).await?;
@@ -219,12 +219,6 @@ impl Engine {
         now.txn.rollback().await;
         passed
     }
-}
-
-/// The index to which a key of this table belongs, unless it was dropped or rebuilt.
-fn index_with<'t>(table: &'t Table, key: &[u8]) -> Option<&'t Index> {
-    let id = keys::index_of(key)?;
-    table.indexes.iter().find(|index| index.id == id)
 }
 
 pub(super) fn duplicate(table: &Table, index: &str, key: &[u8], env: &Env) -> SqlError {

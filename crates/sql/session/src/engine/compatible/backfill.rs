@@ -9,6 +9,7 @@ use meridian_sql_ir::store::{Transaction, pace, read_key};
 use meridian_sql_types::SqlResult;
 
 use crate::engine::Engine;
+use crate::engine::conflict_queue::index_with;
 use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 
@@ -22,12 +23,7 @@ impl Engine {
     /// In a redo: has such keys checked from the present snapshot. Returns whether `refused` is
     /// one.
     pub(super) async fn pass_backfill(&self, open: &TransactionState, refused: &Bytes) -> SqlResult<bool> {
-        let found = keys::storage(refused).and_then(|storage| {
-            let table = open.catalog.table_stored_at(storage)?;
-            let id = keys::index_of(refused)?;
-            Some((table, table.indexes.iter().find(|index| index.id == id)?))
-        });
-        let Some((table, index)) = found else {
+        let Some((table, index)) = index_with(&open.catalog, refused) else {
             return Ok(false);
         };
         let written = vec![(

@@ -16,6 +16,7 @@ use meridian_types::mutation::{PATHS, Rule, is_broken};
 use super::backfill::row_key;
 use super::refit::changed_schema;
 use crate::engine::Engine;
+use crate::engine::conflict_queue::index_with;
 use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 use crate::engine::unawaited::duplicate;
@@ -32,11 +33,7 @@ impl Engine {
         key: &Bytes,
         context: &Arc<Context>,
     ) -> SqlResult<()> {
-        let found = keys::storage(key).and_then(|storage| {
-            let table = open.catalog.table_stored_at(storage)?;
-            let id = keys::index_of(key)?;
-            Some((table, table.indexes.iter().find(|index| index.id == id)?))
-        });
+        let found = index_with(&open.catalog, key);
         // A floor would also weaken the other checks of the key.
         let is_checked = open.scope.locks.has_row(key)
             || open

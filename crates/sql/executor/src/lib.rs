@@ -141,7 +141,7 @@ pub use packer::RowPacker;
 pub use partitions::{Router, prunes_partitions};
 pub use replica::{Replica, RowChange, Tuple};
 pub use routines::Routines;
-pub use rows::{Entry, add_labels, append_entries, entries, rest_of_key, row_key};
+pub use rows::{Entry, add_labels, append_entries, entries, rest_of_key, row_key, row_key_of};
 pub use rows::{decode, encode_value, rewritten_row};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
 pub use signals::{Signal, Signals};

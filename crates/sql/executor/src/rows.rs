@@ -99,7 +99,7 @@ fn rest_in<'v>(table: &Table, index: usize, value: &'v [u8]) -> &'v [u8] {
 }
 
 /// The key of the row that the value of an entry names. `index`: the position of its index, not 0.
-pub(crate) fn row_key_of(table: &Table, index: usize, value: &[u8]) -> Bytes {
+pub fn row_key_of(table: &Table, index: usize, value: &[u8]) -> Bytes {
     let mut out = keys::index(table.storage, table.indexes.first().map_or(0, |index| index.id));
     out.extend_from_slice(rest_in(table, index, value));
     out.into()

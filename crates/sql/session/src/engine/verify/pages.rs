@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use meridian_sql_executor::{Entry, ExecutionContext, LargeReader, decode, deferrable_prefix, pause};
+use meridian_sql_executor::{
+    Entry, ExecutionContext, LargeReader, decode, deferrable_prefix, pause, row_key_of,
+};
 use meridian_sql_ir::catalog::{ForeignKey, Index, keys};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::{KeyValue, Transaction};
@@ -227,7 +229,7 @@ impl Checker<'_> {
             for (key, value) in page {
                 // The key of an entry ends with that of its row.
                 let prefix = key.slice(..key.len().saturating_sub(index.split_entry(&value).0.len()));
-                let holder = self.report.row_of_entry(position, &value);
+                let holder = row_key_of(self.rules.table, position, &value);
                 if wanted.get(&prefix).is_some_and(|row| row.key != holder)
                     && let Some(row) = wanted.remove(&prefix)
                 {
@@ -249,7 +251,7 @@ impl Checker<'_> {
     ) -> SqlResult<()> {
         let mut by_row: BTreeMap<Bytes, Vec<KeyValue>> = BTreeMap::new();
         for (key, value) in page {
-            let row = self.report.row_of_entry(position, &value);
+            let row = row_key_of(self.rules.table, position, &value);
             by_row.entry(row).or_default().push((key, value));
         }
         let (by_row, is_slow) = (Vec::from_iter(by_row), self.rules.calls_routines());

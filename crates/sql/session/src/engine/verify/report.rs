@@ -1,7 +1,6 @@
 //! What a step of the verification has found.
 
 use bytes::Bytes;
-use meridian_sql_executor::row_key;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::SqlError;
@@ -71,13 +70,6 @@ impl Report<'_> {
             Some(shown) => format!("the row {shown}"),
             None => "another row".to_owned(),
         }
-    }
-
-    /// The key of the row that an entry of the index at this position names.
-    pub(super) fn row_of_entry(&self, position: usize, value: &[u8]) -> Bytes {
-        let index = self.table.indexes.get(position);
-        let rest = index.map_or(value, |index| index.split_entry(value).0);
-        [&row_key(self.table, &[])[..], rest].concat().into()
     }
 
     /// `seen`: the key that is wrong, with what it holds. `row`: the key of the row.

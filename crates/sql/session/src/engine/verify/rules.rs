@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_binder::{Binder, DomainConstraints};
-use meridian_sql_executor::{Acting, Entry, Router, index_entries, rest_of_key, row_key};
+use meridian_sql_executor::{Acting, Entry, Router, index_entries, rest_of_key, row_key, row_key_of};
 use meridian_sql_ir::catalog::{ForeignKey, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::function::Volatility;
@@ -231,7 +231,7 @@ impl<'a> Rules<'a> {
             return false;
         }
         let (name, is_due) = (&index.name, self.is_due(index, row));
-        let holder = found.map(|value| report.row_of_entry(entry.index, value));
+        let holder = found.map(|value| row_key_of(self.table, entry.index, value));
         let (rule, what) = match holder {
             None if !is_due => return false,
             None => ("index", format!("the row lacks its entry in the index {name}")),

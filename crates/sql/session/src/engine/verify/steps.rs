@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
-use meridian_sql_executor::{Effects, rest_of_key};
+use meridian_sql_executor::{Effects, rest_of_key, row_key_of};
 use meridian_sql_ir::catalog::{Index, Job, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
@@ -207,7 +207,7 @@ fn place_of(key: &Bytes, value: Option<&Bytes>, env: &Env) -> Option<Place> {
     let is_its = |index: &Index| Some(index.id) == keys::index_of(key);
     Some(match (table.indexes.iter().position(is_its), value) {
         (Some(0), _) => report.place(key),
-        (Some(position), Some(value)) => report.place(&report.row_of_entry(position, value)),
+        (Some(position), Some(value)) => report.place(&row_key_of(table, position, value)),
         _ => report.place(&[]),
     })
 }

@@ -1,6 +1,6 @@
 //! Errors for unique violations.
 
-use meridian_sql_ir::catalog::{Table, definition_text, is_legacy_definition};
+use meridian_sql_ir::catalog::{Catalog, Table, definition_text, is_legacy_definition};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::error::{ErrorNames, state};
@@ -23,13 +23,21 @@ pub(crate) fn violation(code: &'static str, what: String, table: &Table, name: &
     SqlError::new(code, what).names(constraint_names(table, name, env))
 }
 
+/// The fields of an error that name a table, and perhaps one of its columns.
+pub fn table_names(table: &Table, column: Option<&str>, catalog: &Catalog) -> ErrorNames {
+    ErrorNames {
+        schema: Some(catalog.schema_name(table.schema).to_owned()),
+        table: Some(table.name.clone()),
+        column: column.map(str::to_owned),
+        ..ErrorNames::default()
+    }
+}
+
 /// The fields of an error that name a violated constraint.
 pub fn constraint_names(table: &Table, constraint: &str, env: &Env) -> ErrorNames {
     ErrorNames {
-        schema: Some(env.catalog.schema_name(table.schema).to_owned()),
-        table: Some(table.name.clone()),
         constraint: Some(constraint.to_owned()),
-        ..ErrorNames::default()
+        ..table_names(table, None, &env.catalog)
     }
 }
 

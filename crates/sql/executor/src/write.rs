@@ -29,10 +29,11 @@ use super::rows::{Entry, key_of_row};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, ExecutionContext, Place, check_entry};
+use crate::{constraint_names, table_names};
 use meridian_sql_ir::catalog::{Event, Table, WrittenBy, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableRules;
-use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// Writes the rows of a table.
@@ -329,10 +330,7 @@ impl<'r> Writer<'r> {
                     "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
                     column.name, self.table.name
                 );
-                let names = ErrorNames {
-                    column: Some(column.name.clone()),
-                    ..self.names(None)
-                };
+                let names = table_names(&self.table, Some(&column.name), &self.env.catalog);
                 return Err(self.failing(state::NOT_NULL_VIOLATION, what, row).names(names));
             }
         }
@@ -369,16 +367,7 @@ impl<'r> Writer<'r> {
         );
         Err(self
             .failing(state::CHECK_VIOLATION, what, row)
-            .names(self.names(Some(check))))
-    }
-
-    pub(crate) fn names(&self, constraint: Option<&str>) -> ErrorNames {
-        ErrorNames {
-            schema: Some(self.env.catalog.schema_name(self.table.schema).to_owned()),
-            table: Some(self.table.name.clone()),
-            constraint: constraint.map(str::to_owned),
-            ..ErrorNames::default()
-        }
+            .names(constraint_names(&self.table, check, &self.env)))
     }
 
     pub(crate) fn failing(&self, code: &'static str, what: String, row: &Row) -> SqlError {
@@ -404,7 +393,7 @@ impl<'r> Writer<'r> {
 
     fn unique_violation(&self, index: &str) -> SqlError {
         let what = format!("duplicate key value violates unique constraint \"{index}\"");
-        SqlError::new(state::UNIQUE_VIOLATION, what).names(self.names(Some(index)))
+        SqlError::new(state::UNIQUE_VIOLATION, what).names(constraint_names(&self.table, index, &self.env))
     }
 
     /// The error for a key that exists already.

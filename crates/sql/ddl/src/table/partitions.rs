@@ -17,12 +17,12 @@ mod recursion;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use meridian_sql_executor::{Acting, Router};
+use meridian_sql_executor::{Acting, Router, table_names};
 use meridian_sql_ir::catalog::partition::PartitionOf;
 use meridian_sql_ir::catalog::{Column, Object, Table};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_parser::ast::{self, DetachMode, ObjectKind, QualifiedName};
-use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
@@ -181,11 +181,8 @@ impl Ddl<'_> {
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
                 if !router.fits(&row, &env)? {
-                    return Err(SqlError::new(state::CHECK_VIOLATION, what).names(ErrorNames {
-                        schema: Some(self.catalog.schema_name(leaf.schema).to_owned()),
-                        table: Some(leaf.name.clone()),
-                        ..ErrorNames::default()
-                    }));
+                    let names = table_names(leaf, None, &self.catalog);
+                    return Err(SqlError::new(state::CHECK_VIOLATION, what).names(names));
                 }
             }
         }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
-use meridian_sql_executor::Acting;
+use meridian_sql_executor::{Acting, table_names};
 use meridian_sql_ir::catalog::{Catalog, Column, Index, Object, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_optimizer::optimize_expr;
 use meridian_sql_pg_catalog::dependencies::{Dependency, Graph, Target, may_name_type};
 use meridian_sql_pg_catalog::views::inspector;
-use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::backfill::NewValues;
@@ -71,12 +71,7 @@ impl Ddl<'_> {
             "column \"{}\" of table \"{}\" contains {values}",
             column.name, table.name
         );
-        SqlError::new(error.code, what).names(ErrorNames {
-            schema: Some(self.catalog.schema_name(table.schema).to_owned()),
-            table: Some(table.name.clone()),
-            column: Some(column.name.clone()),
-            ..ErrorNames::default()
-        })
+        SqlError::new(error.code, what).names(table_names(table, Some(&column.name), &self.catalog))
     }
 
     /// Rewrites the tables with values of the composite types whose attributes the statement has

@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
-use meridian_sql_executor::{Acting, CheckKind, PendingCheck, Place, Rows, constraint_names, encode_value};
+use meridian_sql_executor::{
+    Acting, CheckKind, PendingCheck, Place, Rows, constraint_names, encode_value, table_names,
+};
 use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, decode_descriptor, keys};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_ir::store::Begin;
-use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::column_error;
@@ -332,10 +334,5 @@ pub(super) fn contains_null(table: &Table, column: &Column, env: &Env) -> SqlErr
         &column.name,
         "contains null values",
     );
-    error.names(ErrorNames {
-        schema: Some(env.catalog.schema_name(table.schema).to_owned()),
-        table: Some(table.name.clone()),
-        column: Some(column.name.clone()),
-        ..ErrorNames::default()
-    })
+    error.names(table_names(table, Some(&column.name), &env.catalog))
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::expr::{Env, Expr, eval_all};
-use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
-use crate::{Definitions, may_read_columns, shown};
+use crate::{Definitions, may_read_columns, shown, table_names};
 
 /// Evaluates the partition keys of a tree on the rows of one of its tables.
 pub struct Router {
@@ -81,11 +81,7 @@ impl Router {
             let what = format!("no partition of relation \"{}\" found for row", parent.name);
             let mut error = SqlError::new(state::CHECK_VIOLATION, what)
                 .hint("Create a partition for these values, or a DEFAULT partition.")
-                .names(ErrorNames {
-                    schema: Some(env.catalog.schema_name(parent.schema).to_owned()),
-                    table: Some(parent.name.clone()),
-                    ..ErrorNames::default()
-                });
+                .names(table_names(parent, None, &env.catalog));
             error.detail = self.described_key(parent, &values, env);
             error
         })

@@ -16,6 +16,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::{Layout, Router};
+use crate::table_names;
 use crate::triggers::Triggers;
 use crate::write::{Results, Writer};
 
@@ -154,8 +155,11 @@ impl<'r> Writer<'r> {
             "new row for relation \"{}\" violates partition constraint",
             self.table.name
         );
-        self.failing(state::CHECK_VIOLATION, what, row)
-            .names(self.names(None))
+        self.failing(state::CHECK_VIOLATION, what, row).names(table_names(
+            &self.table,
+            None,
+            &self.env.catalog,
+        ))
     }
 
     /// The leaf for a new row.

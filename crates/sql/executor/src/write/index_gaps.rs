@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::Writer;
 use crate::rows::{Entry, entry, rest_of_key, row_key, row_key_of};
-use crate::{Acting, pace};
+use crate::{Acting, constraint_names, pace};
 
 /// An index with so many gaps takes no new key at all.
 const MAX_GAPS: usize = 1_000;
@@ -129,6 +129,6 @@ impl Writer<'_> {
         Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
             .detail("An earlier release has computed some of its entries under another collation.")
             .hint("Rebuild it with REINDEX.")
-            .names(self.names(Some(&index.name))))
+            .names(constraint_names(&self.table, &index.name, &self.env)))
     }
 }

@@ -100,7 +100,7 @@ impl Ddl<'_> {
         if !found.is_built_in() {
             self.require_owner(found.oid())?;
         }
-        self.notice(SqlError::new("00000", "version has not changed"));
+        self.notice("version has not changed");
         Ok(())
     }
 

@@ -105,9 +105,7 @@ impl Ddl<'_> {
             }
             DatabaseAction::Setting(change) => self.change_database_settings(&mut database, change)?,
             // Nothing that is stored depends on the version of a collation.
-            DatabaseAction::RefreshCollationVersion => {
-                self.notice(SqlError::new("00000", "version has not changed"))
-            }
+            DatabaseAction::RefreshCollationVersion => self.notice("version has not changed"),
         }
         self.put_database(database).await
     }

@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table, Ty
 use meridian_sql_parser::ast::{self, ObjectKind, QualifiedName};
 pub(super) use meridian_sql_pg_catalog::dependencies::Target;
 use meridian_sql_types::error::state;
+use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use self::cascade::Cascade;
@@ -134,7 +135,7 @@ impl Ddl<'_> {
         let env = self.env();
         let found = Cascade::of(&env, targets)?;
         if let Some(notice) = found.report(cascade)? {
-            self.notice(notice);
+            self.notices.push(Notice::new(notice));
         }
         for target in found.in_order() {
             self.drop_one(target).await?;

@@ -55,9 +55,8 @@ impl Ddl<'_> {
     pub(super) fn update_extension(&mut self, name: &str, version: Option<&str>) -> SqlResult<()> {
         self.owned_extension(name)?;
         let version = available(name, version)?.version;
-        self.notice(SqlError::new(
-            "00000",
-            format!("version \"{version}\" of extension \"{name}\" is already installed"),
+        self.notice(format!(
+            "version \"{version}\" of extension \"{name}\" is already installed"
         ));
         Ok(())
     }

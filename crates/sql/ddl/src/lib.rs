@@ -358,18 +358,13 @@ impl<'a> Ddl<'a> {
             .await
     }
 
-    pub(crate) fn notice(&mut self, error: SqlError) {
-        self.notices.push(Notice {
-            severity: "NOTICE",
-            error,
-        });
+    pub(crate) fn notice(&mut self, what: impl Into<String>) {
+        let error = SqlError::new(state::SUCCESSFUL_COMPLETION, what);
+        self.notices.push(Notice::new(error));
     }
 
     pub(crate) fn warn(&mut self, error: SqlError) {
-        self.notices.push(Notice {
-            severity: "WARNING",
-            error,
-        });
+        self.notices.push(Notice::warning(error));
     }
 
     /// Fails because an object is missing. With IF EXISTS, tells the client instead.
@@ -389,7 +384,8 @@ impl<'a> Ddl<'a> {
             return Err(error);
         }
         self.has_skipped = true;
-        self.notice(SqlError::new(error.code, format!("{}, skipping", error.message)));
+        let skipped = SqlError::new(error.code, format!("{}, skipping", error.message));
+        self.notices.push(Notice::new(skipped));
         Ok(())
     }
 

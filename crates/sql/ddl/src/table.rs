@@ -73,7 +73,7 @@ impl Ddl<'_> {
             return Err(error);
         }
         self.has_skipped = true;
-        self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
+        self.notice(format!("{}, skipping", error.message));
         Ok(())
     }
 }

@@ -108,10 +108,7 @@ impl Ddl<'_> {
                 if key.inherited_from.is_none() {
                     self.require(other.oid, Privilege::Truncate)?;
                 }
-                self.notice(SqlError::new(
-                    "00000",
-                    format!("truncate cascades to table \"{}\"", other.name),
-                ));
+                self.notice(format!("truncate cascades to table \"{}\"", other.name));
                 tables.push(other.clone());
             }
             next += 1;

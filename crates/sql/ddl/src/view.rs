@@ -55,10 +55,7 @@ impl Ddl<'_> {
         // What a view reads must last as long as the view.
         let reads_temporary = uses.iter().any(|oid| self.is_temporary(*oid));
         if reads_temporary && !wants_temporary {
-            self.notice(SqlError::new(
-                "00000",
-                format!("view \"{}\" will be a temporary view", name.name),
-            ));
+            self.notice(format!("view \"{}\" will be a temporary view", name.name));
         }
         let (schema, name, is_temporary) = self.placed(name, wants_temporary || reads_temporary).await?;
         let mut triggers = Vec::new();

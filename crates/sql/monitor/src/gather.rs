@@ -202,8 +202,7 @@ impl Asker<'_> {
     /// Warns the client, unless it has been warned in the first run of its transaction.
     pub(super) fn warn(&self, error: SqlError) {
         if !self.run.is_some_and(|run| run.is_repeated) {
-            let severity = "WARNING";
-            self.context.objects.notify(Notice { severity, error });
+            self.context.objects.notify(Notice::warning(error));
         }
     }
 }

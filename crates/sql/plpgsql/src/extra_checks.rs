@@ -34,8 +34,7 @@ impl<S: Spi> Locals<'_, S> {
 
     pub(super) fn report(&self, check: &str, finding: SqlError) -> SqlResult<()> {
         if let Some(error) = judged(&self.env.context, check, finding)? {
-            let severity = "WARNING";
-            self.spi.notice(Notice { severity, error });
+            self.spi.notice(Notice::warning(error));
         }
         Ok(())
     }

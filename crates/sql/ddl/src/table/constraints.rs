@@ -84,10 +84,7 @@ impl Ddl<'_> {
             |check: &Check| Some(check.name.as_str()) == attributes.name && check.condition == condition;
         if parent.is_some_and(|parent| parent.checks.iter().any(is_inherited)) && !is_no_inherit {
             let name = attributes.name.unwrap_or_default();
-            self.notice(SqlError::new(
-                "00000",
-                format!("merging constraint \"{name}\" with inherited definition"),
-            ));
+            self.notice(format!("merging constraint \"{name}\" with inherited definition"));
             return Ok(());
         }
         let mut columns = self.columns_read(table, &condition);

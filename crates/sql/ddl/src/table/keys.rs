@@ -189,7 +189,7 @@ impl Ddl<'_> {
             self.require_unused_name(table, new)?;
             let what =
                 format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{name}\" to \"{new}\"");
-            self.notice(SqlError::new("00000", what));
+            self.notice(what);
             new.clone_into(&mut index.name);
         }
         if is_primary {

@@ -162,10 +162,7 @@ impl Ddl<'_> {
             return Ok(());
         }
         for index in wanted.iter().filter(|_| is_verbose) {
-            self.notice(SqlError::new(
-                "00000",
-                format!("rebuilding index \"{}\"", index.name),
-            ));
+            self.notice(format!("rebuilding index \"{}\"", index.name));
         }
         let mut table = old.clone();
         // Without large transactions, only new storage takes any number of entries.

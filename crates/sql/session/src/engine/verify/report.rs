@@ -121,12 +121,11 @@ impl Report<'_> {
 
 /// Whether the store has failed, so that the same step may succeed later.
 pub(super) fn is_transient(error: &SqlError) -> bool {
-    matches!(
-        error.code,
-        state::CANNOT_CONNECT_NOW
-            | state::CONNECTION_FAILURE
-            | state::INSUFFICIENT_RESOURCES
-            | state::SERIALIZATION_FAILURE
-            | state::SNAPSHOT_TOO_OLD
-    )
+    let codes = [
+        state::CANNOT_CONNECT_NOW,
+        state::CONNECTION_FAILURE,
+        state::INSUFFICIENT_RESOURCES,
+        state::SNAPSHOT_TOO_OLD,
+    ];
+    error.is_refusal() || codes.contains(&error.code)
 }

@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use futures::TryStreamExt;
 use meridian_sql_executor::{Checks, ConstraintModes, Effects};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::encoding::row::undecoded::hash_exactly;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::Draws;
@@ -175,7 +176,7 @@ impl Engine {
         let has_skipped_grants = !old.scope.premises.lock().keys.is_empty();
         for index in 0..=old.log.steps.len() {
             while let Some(load) = loaded.next_if(|load| load.position == index) {
-                if !matches!(load.publish(old, open).await, Ok(true)) {
+                if logged(load.publish(old, open).await, "take a load into a replay") != Some(true) {
                     return Ok(false);
                 }
             }

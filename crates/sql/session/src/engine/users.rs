@@ -10,6 +10,7 @@ use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_jobs::Job;
 use meridian_sql_parser::ast;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{Login, Roles, SharedDirectory};
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -115,9 +116,9 @@ impl EngineSession {
         }
         self.use_roles(before.clone());
         // The commit has succeeded. The next statement meets these errors again.
-        let learned = record.learn(Some(stored));
+        let learned = logged(record.learn(Some(stored)), "take the committed roles");
         self.engine.monitor.jobs.wake_for_roles();
-        if learned.is_ok()
+        if learned.is_some()
             && let Err(error) = self.follow_roles().await
         {
             tracing::debug!(

@@ -166,11 +166,7 @@ impl Handover {
         if !Feature::LargeTransactions.is_enabled(txn) {
             return Ok(None);
         }
-        let begin = Begin {
-            at: Some(last),
-            ..Begin::only_reading()
-        };
-        let later = store.begin(begin).await?;
+        let later = store.begin(Begin::reading_at(last)).await?;
         let Some(storage) = later.validation() else {
             return Ok(None);
         };

@@ -15,7 +15,7 @@
 //! | `subtransaction` | blocks that handle errors |
 //! | `at_once` | the statements that lock their writes at once, for a timeout or a handler |
 //! | `sql`, `simple_functions` | bodies in SQL; those of one expression |
-//! | `interpreter` | what bodies may call |
+//! | `interpreter` | what bodies may call; their simple expressions and casts |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!

@@ -97,10 +97,8 @@ impl EngineSession {
     }
 
     fn note_subscription(&mut self, what: String) {
-        self.notices.push(Notice {
-            severity: "NOTICE",
-            error: SqlError::new(state::SUCCESSFUL_COMPLETION, what),
-        });
+        let error = SqlError::new(state::SUCCESSFUL_COMPLETION, what);
+        self.notices.push(Notice::new(error));
     }
 
     async fn subscription_named(&mut self, name: &str) -> SqlResult<Option<Subscription>> {

@@ -14,19 +14,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{LockedRow, SequenceState, TableUse};
+use meridian_sql_executor::{LockedRow, TableUse};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, TableWrites, keys};
-use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::{key_values, logged};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use parking_lot::Mutex;
 
 use self::publications::OutdatedEvents;
 use super::Engine;
 use super::catalog_merge::with_names_of;
+use super::conflict_queue::index_with;
 use super::locks::{CHUNK, conflicting_markers};
 use super::transaction::TransactionState;
 
@@ -74,11 +74,8 @@ impl TransactionState {
         if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
             return Some(CoarseCheck::KeyShare);
         }
-        let mut secondary = self
-            .shared_table(storage)
-            .into_iter()
-            .flat_map(|table| table.indexes.iter().skip(1));
-        if secondary.any(|index| index.is_unique && Some(index.id) == keys::index_of(key))
+        let found = index_with(&self.before, key);
+        if found.is_some_and(|(table, index)| index.is_unique && index.id != table.indexes[0].id)
             && self.workspace.has_weak_locks()
         {
             return Some(CoarseCheck::Entry);
@@ -231,7 +228,6 @@ impl Engine {
         check: CoarseCheck,
         refusal: &Refusal,
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<bool> {
         let Some(key) = refusal.key() else {
             return Ok(false);
@@ -260,7 +256,7 @@ impl Engine {
                 open.workspace.usage(key).await?.since >= Some(written_at)
             }
             CoarseCheck::Guard => {
-                Box::pin(self.recheck_references(open, key, context, sequences)).await?;
+                Box::pin(self.recheck_references(open, key, context)).await?;
                 let since = open.workspace.usage(key).await?.since;
                 since.is_none_or(|since| written_at <= since)
             }
@@ -304,14 +300,7 @@ impl Engine {
 
     /// Whether committed rows have the unique keys that they had in an earlier snapshot.
     async fn have_same_keys(&self, open: &TransactionState, rows: &[Bytes], since: u64) -> SqlResult<bool> {
-        let begin = Begin {
-            at: Some(since),
-            ..Begin::only_reading()
-        };
-        let earlier = self
-            .transactions
-            .begin_within(self.budget.clone(), begin, Vec::new())
-            .await?;
+        let earlier = open.workspace.begin_reader(since).await?;
         let present = open.workspace.committed();
         let mut are_same = true;
         for chunk in rows.chunks(CHUNK) {

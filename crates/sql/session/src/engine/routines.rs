@@ -10,13 +10,12 @@
 //! |---|---|
 //! | `spi` | the user, the settings and the catalog of one call |
 //! | `generation` | what calls share while those stay the same |
-//! | `expressions` | simple expressions and casts |
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `unplanned` | those that have no plan |
 //! | `subtransaction` | blocks that handle errors |
 //! | `at_once` | the statements that lock their writes at once, for a timeout or a handler |
 //! | `sql`, `simple_functions` | bodies in SQL; those of one expression |
-//! | `interpreter` | what bodies may call |
+//! | `interpreter` | what bodies may call; their simple expressions and casts |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
@@ -26,7 +25,6 @@
 mod at_once;
 mod detached;
 mod embedded;
-mod expressions;
 mod generation;
 pub(crate) mod inspection;
 mod interpreter;

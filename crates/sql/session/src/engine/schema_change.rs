@@ -215,9 +215,7 @@ impl EngineSession {
         }
         // Deferred constraints must see the rows.
         open.savepoints.clear();
-        self.engine
-            .check_deferred(open, None, &self.context, &self.sequences)
-            .await?;
+        self.engine.check_deferred(open, None, &self.context).await?;
         let (shared, mut statements) = (Arc::<str>::from(text.as_str()), Vec::new());
         for mut parsed in meridian_sql_parser::parse(&text)? {
             if let ast::Statement::Ddl(ddl) = &mut parsed.statement
@@ -289,7 +287,7 @@ impl TransactionState {
                     .workspace
                     .scan_ranges(vec![keys::entries(table.storage, index)]))
                 .await?;
-                while let Some(page) = Some(pages.next().await?).filter(|page| !page.is_empty()) {
+                while let Some(page) = pages.try_next().await? {
                     for (key, _) in page {
                         self.workspace.delete(key).await?;
                     }

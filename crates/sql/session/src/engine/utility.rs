@@ -231,7 +231,7 @@ impl Issuer<'_> {
             let exact = parsed.iter().find(|found| found.source.start >= own.source.start);
             let given = frame.given_statement(exact.unwrap_or(own), prepare)?;
             let Frame { env, search_path, .. } = &frame;
-            infer(given, &prepare.statement, &env.catalog, &env.context, search_path)?
+            infer(given, &prepare.statement, &env.catalog, &env.context, search_path)?.0
         };
         frame.name_statement(&prepare.name, prepared)?;
         self.remember_statement(prepare.name.value.clone(), None);
@@ -320,6 +320,9 @@ impl EngineSession {
         }
         if matches!(what, All | Sequences) {
             self.sequences = Arc::default();
+            if let Some(open) = &mut self.open {
+                open.sequences = self.sequences.clone();
+            }
             // A replay would bring the values back.
             self.forbid_replay(NoReplay::Used("DISCARD SEQUENCES"));
         }
@@ -375,12 +378,7 @@ impl EngineSession {
             Box::pin(self.check_deferred_with_locks(&modes)).await?;
         } else if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
             self.engine
-                .check_deferred(
-                    open,
-                    Some(&self.block.constraints),
-                    &self.context,
-                    &self.sequences,
-                )
+                .check_deferred(open, Some(&self.block.constraints), &self.context)
                 .await?;
         }
         Ok("SET CONSTRAINTS")

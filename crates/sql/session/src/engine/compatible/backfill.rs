@@ -5,10 +5,11 @@
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
-use meridian_sql_ir::store::{Transaction, pace};
+use meridian_sql_ir::store::{Transaction, pace, read_key};
 use meridian_sql_types::SqlResult;
 
 use crate::engine::Engine;
+use crate::engine::conflict_queue::index_with;
 use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 
@@ -22,15 +23,13 @@ impl Engine {
     /// In a redo: has such keys checked from the present snapshot. Returns whether `refused` is
     /// one.
     pub(super) async fn pass_backfill(&self, open: &TransactionState, refused: &Bytes) -> SqlResult<bool> {
-        let found = keys::storage(refused).and_then(|storage| {
-            let table = open.catalog.table_stored_at(storage)?;
-            let id = keys::index_of(refused)?;
-            Some((table, table.indexes.iter().find(|index| index.id == id)?))
-        });
-        let Some((table, index)) = found else {
+        let Some((table, index)) = index_with(&open.catalog, refused) else {
             return Ok(false);
         };
-        let written = vec![(refused.clone(), own_value(open, refused).await?)];
+        let written = vec![(
+            refused.clone(),
+            read_key(&*open.txn, refused.clone(), false).await?,
+        )];
         let found = self.replacing_keys(open, table, index, written).await?;
         Ok(!found.is_empty() && self.pass_entries(open, table, index, found).await?)
     }
@@ -128,7 +127,7 @@ impl Engine {
                 return Ok(false);
             }
         }
-        let Some(row) = own_value(open, &holder).await? else {
+        let Some(row) = read_key(&*open.txn, holder.clone(), false).await? else {
             return Ok(true);
         };
         // The holder may have kept its values, and the key was written for a duplicate of it.
@@ -140,11 +139,6 @@ impl Engine {
                 .all(|(needed, value)| needed != key || own.as_ref() == Some(value))
         }))
     }
-}
-
-/// What the transaction has written to a key.
-pub(super) async fn own_value(open: &TransactionState, key: &Bytes) -> SqlResult<Option<Bytes>> {
-    Ok(open.txn.get(vec![key.clone()], false).await?.pop().flatten())
 }
 
 /// The key of the row that an entry's value names.

@@ -6,18 +6,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Effects, SequenceState};
 use meridian_sql_ir::catalog::{Compatibility, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, Scan, Transaction, read_key};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use parking_lot::Mutex;
 
-use super::backfill::{own_value, row_key};
+use super::backfill::row_key;
 use super::refit::changed_schema;
 use crate::engine::Engine;
+use crate::engine::conflict_queue::index_with;
 use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 use crate::engine::unawaited::duplicate;
@@ -34,18 +33,16 @@ impl Engine {
         key: &Bytes,
         context: &Arc<Context>,
     ) -> SqlResult<()> {
-        let found = keys::storage(key).and_then(|storage| {
-            let table = open.catalog.table_stored_at(storage)?;
-            let id = keys::index_of(key)?;
-            Some((table, table.indexes.iter().find(|index| index.id == id)?))
-        });
+        let found = index_with(&open.catalog, key);
         // A floor would also weaken the other checks of the key.
         let is_checked = open.scope.locks.has_row(key)
             || open
                 .workspace
                 .checks_within(&(key.clone(), keys::prefix_end(key)));
         let since = open.workspace.usage(key).await?.since.filter(|_| !is_checked);
-        let (Some((table, index)), Some(since), Some(_)) = (found, since, own_value(open, key).await?) else {
+        let (Some((table, index)), Some(since), Some(_)) =
+            (found, since, read_key(&*open.txn, key.clone(), false).await?)
+        else {
             return Ok(());
         };
         let committed = open.workspace.committed();
@@ -60,8 +57,9 @@ impl Engine {
                 added.push(holder);
             }
         }
-        let were_free = self.were_free(added, since).await;
-        if logged(were_free, "look for a key in an earlier snapshot") != Some(true) {
+        let earlier = self.read_in(Begin::reading_at(since), added).await;
+        let earlier = logged(earlier, "look for a key in an earlier snapshot");
+        if earlier.is_none_or(|found| found.iter().any(Option::is_some)) {
             return Ok(());
         }
         tracing::trace!(target: PATHS, path = "unlocked-rechecked");
@@ -75,20 +73,6 @@ impl Engine {
         Ok(())
     }
 
-    async fn were_free(&self, wanted: Vec<Bytes>, snapshot: u64) -> SqlResult<bool> {
-        let begin = Begin {
-            at: Some(snapshot),
-            ..Begin::only_reading()
-        };
-        let earlier = self
-            .transactions
-            .begin_within(self.budget.clone(), begin, Vec::new())
-            .await?;
-        let found = earlier.get(wanted, false).await?;
-        earlier.rollback().await;
-        Ok(found.iter().all(Option::is_none))
-    }
-
     /// Checks all its references to the table of a guard key in the present snapshot. One guard
     /// would not do, because the checks of many are merged into ranges.
     pub(super) async fn recheck_references(
@@ -96,7 +80,6 @@ impl Engine {
         open: &TransactionState,
         guard: &Bytes,
         context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
         let Some(parent) = keys::storage(guard).and_then(|storage| open.catalog.table_stored_at(storage))
         else {
@@ -111,7 +94,7 @@ impl Engine {
             return Ok(());
         }
         let env = Arc::new(Env::new(context.clone(), open.catalog.clone()));
-        let mut run = self.new_run(open, sequences, Effects::default());
+        let mut run = self.own_run(open);
         // The commit follows, and validates the guards.
         run.locking.locks_writes = false;
         let committed = open.workspace.committed();
@@ -126,20 +109,8 @@ impl Engine {
                 continue;
             }
             // All rows are its own, and those of a bulk load are not among its writes.
-            let (start, end) = rest;
-            let mut pages = open
-                .txn
-                .scan(Scan {
-                    start,
-                    end,
-                    ..Scan::default()
-                })
-                .await?;
-            loop {
-                let page = pages.next().await?;
-                if page.is_empty() {
-                    break;
-                }
+            let mut pages = open.txn.scan(Scan::of(rest)).await?;
+            while let Some(page) = pages.try_next().await? {
                 let rows: Vec<Bytes> = page.into_iter().map(|(_, row)| row).collect();
                 let missing = run.check_references(child, key, rows, &committed, &env).await?;
                 check_missing(open, parent, missing)?;

@@ -20,7 +20,7 @@ use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{self, Catalog, Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{
-    Attempts, Begin, KeyValue, Scan, Store, Transaction, first_keys, pace, read_range,
+    Attempts, Begin, KeyValue, Scan, Store, Transaction, first_keys, pace, read_key, read_range,
 };
 use meridian_sql_transaction::{Workspace, listed_layers, logged};
 use meridian_sql_types::error::state;
@@ -167,22 +167,12 @@ impl Copy {
     async fn add_range(
         &mut self,
         snapshot: &Workspace,
-        (start, end): (Bytes, Bytes),
+        range: (Bytes, Bytes),
         is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
     ) -> SqlResult<()> {
         let chunk_keys = (self.first.options.transactions.commit_keys / 4).max(1);
-        let mut pages = snapshot
-            .scan(Scan {
-                start,
-                end,
-                ..Scan::default()
-            })
-            .await?;
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                return Ok(());
-            }
+        let mut pages = snapshot.scan(Scan::of(range)).await?;
+        while let Some(page) = pages.try_next().await? {
             pace(page.len()).await;
             for (key, value) in page.into_iter().filter(|(key, _)| is_wanted(key)) {
                 self.chunk_bytes += key.len() + value.len();
@@ -192,6 +182,7 @@ impl Copy {
                 }
             }
         }
+        Ok(())
     }
 
     /// Commits the chunk.
@@ -242,12 +233,7 @@ impl Copy {
     /// A transaction that commits only while the copy has its mark.
     async fn transaction(&self, begin: Begin) -> SqlResult<Box<dyn Transaction>> {
         let txn = self.first.store.begin(begin).await?;
-        match txn
-            .get(vec![keys::unfinished_copy(self.number)], true)
-            .await?
-            .pop()
-            .flatten()
-        {
+        match read_key(&*txn, keys::unfinished_copy(self.number), true).await? {
             Some(_) => Ok(txn),
             None => Err(SqlError::new(
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,

@@ -1,7 +1,6 @@
 //! What a step of the verification has found.
 
 use bytes::Bytes;
-use meridian_sql_executor::row_key;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::SqlError;
@@ -73,13 +72,6 @@ impl Report<'_> {
         }
     }
 
-    /// The key of the row that an entry of the index at this position names.
-    pub(super) fn row_of_entry(&self, position: usize, value: &[u8]) -> Bytes {
-        let index = self.table.indexes.get(position);
-        let rest = index.map_or(value, |index| index.split_entry(value).0);
-        [&row_key(self.table, &[])[..], rest].concat().into()
-    }
-
     /// `seen`: the key that is wrong, with what it holds. `row`: the key of the row.
     pub(super) fn violation(
         &mut self,
@@ -129,12 +121,11 @@ impl Report<'_> {
 
 /// Whether the store has failed, so that the same step may succeed later.
 pub(super) fn is_transient(error: &SqlError) -> bool {
-    matches!(
-        error.code,
-        state::CANNOT_CONNECT_NOW
-            | state::CONNECTION_FAILURE
-            | state::INSUFFICIENT_RESOURCES
-            | state::SERIALIZATION_FAILURE
-            | state::SNAPSHOT_TOO_OLD
-    )
+    let codes = [
+        state::CANNOT_CONNECT_NOW,
+        state::CONNECTION_FAILURE,
+        state::INSUFFICIENT_RESOURCES,
+        state::SNAPSHOT_TOO_OLD,
+    ];
+    error.is_refusal() || codes.contains(&error.code)
 }

@@ -93,20 +93,25 @@ impl Deparser<'_> {
     /// Values of any type, with their names.
     fn xml_parts(&mut self, parts: &[Argument]) -> String {
         list(parts.iter().map(|Argument { name, value }| {
-            let value = match &value.kind {
+            let text = match &value.kind {
                 ExprKind::Literal(literal @ (ast::Literal::String(_) | ast::Literal::Null)) => {
                     self.literal(value, literal, Some(Oid::UNKNOWN.into())).text
                 }
                 _ => self.text(value),
             };
-            // Some names of columns are escaped further than any label is.
-            let is_label = |name: &&ast::Ident| {
-                names::from_identifier(&names::to_identifier(&name.value), false) == name.value
+            let Some(ast::Ident { value: name, .. }) = name else {
+                return text;
             };
-            match name.as_ref().filter(is_label) {
-                Some(name) => format!("{value} AS {}", self.xml_name(&name.value)),
-                None => value,
+            let label = self.xml_name(name);
+            if names::from_identifier(&names::to_identifier(name), false) == *name {
+                return format!("{text} AS {label}");
             }
+            // Some names of columns are escaped further than any label is. Such a name needs the
+            // mark once its column has another one.
+            if text == label || text.ends_with(&format!(".{label}")) {
+                return text;
+            }
+            format!("{text} AS {label}{}", names::COLUMN_MARK)
         }))
     }
 

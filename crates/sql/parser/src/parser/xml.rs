@@ -79,7 +79,10 @@ impl Parser<'_> {
     fn xml_named(&mut self, kind: &str) -> SqlResult<Argument> {
         let (location, value) = (self.location(), self.expr()?);
         let name = match (self.after("as", Self::label)?, &value.kind) {
-            (Some(label), _) => names::from_identifier(&label.value, false),
+            (Some(label), _) => {
+                let rest = self.tokens.text.get(self.previous_end()..).unwrap_or_default();
+                names::from_identifier(&label.value, rest.starts_with(names::COLUMN_MARK))
+            }
             (None, ExprKind::Column(parts)) => {
                 names::from_identifier(parts.last().map_or("", String::as_str), true)
             }

@@ -2,6 +2,10 @@
 
 use crate::unicode;
 
+/// Follows a label in a stored definition that is escaped as the name of a column is, for which SQL
+/// has no syntax. It is a comment, so that older releases can still read the definition.
+pub const COLUMN_MARK: &str = "/*column*/";
+
 /// Whether a name can begin with a character (XML 1.0, fifth edition).
 pub fn is_start(c: char) -> bool {
     matches!(c, ':' | 'A'..='Z' | '_' | 'a'..='z' | '\u{c0}'..='\u{d6}' | '\u{d8}'..='\u{f6}'

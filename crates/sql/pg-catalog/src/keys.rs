@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object, PG_CATALOG, Table};
 use meridian_sql_ir::system::{Key, Scope, Wanted};
 use meridian_sql_types::Oid;
+use meridian_sql_types::types::text::MAX_NAME_BYTES;
 
 use crate::builtins;
 use crate::dependencies::part_owners;
@@ -129,12 +130,23 @@ pub(super) const fn constraint_name(column: &'static str) -> Key {
             .iter()
             .filter_map(|name| name.split('_').nth(1)?.parse().ok());
         let holders = names.iter().flat_map(|name| catalog.constraint_holders(name));
-        let may_be_derived = names.iter().any(|name| name.contains("_fkey"));
-        let deriving = may_be_derived
-            .then(|| catalog.keys_to_partitioned())
-            .into_iter()
-            .flatten();
-        let deriving = deriving.map(|(table, _)| table.oid);
+        let derived = names.iter().filter(|name| name.contains("_fkey"));
+        let deriving = derived.flat_map(|name| relations_beginning(catalog, name));
+
+        /// The relations after which a generated name may be named. A long one has cut the
+        /// relation's name.
+        fn relations_beginning(catalog: &Catalog, generated: &str) -> Vec<Oid> {
+            let may_be_cut = generated.len() > MAX_NAME_BYTES - 2 * char::MAX_LEN_UTF8;
+            let beginnings = generated.match_indices('_').map(|(end, _)| &generated[..end]);
+            let found = beginnings.flat_map(|name| {
+                if may_be_cut && name.len() >= MAX_NAME_BYTES / 3 {
+                    catalog.relations_from(name)
+                } else {
+                    catalog.relations_named(name)
+                }
+            });
+            found.collect()
+        }
         holders.chain(not_null.map(Oid)).chain(deriving).collect()
     })
 }

@@ -14,7 +14,7 @@ use meridian_sql_gateway::ClientStore;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::embedded::{Embedded, Layout};
+use crate::embedded::{Embedded, Layout, overwrite};
 
 fn store(cluster: &Embedded) -> ClientStore {
     ClientStore::new(cluster.relay.client())
@@ -806,4 +806,25 @@ async fn a_statement_about_one_partition_visits_no_other() {
         counts.push(visited.split_off(visited.len() / 2));
     }
     assert_eq!(counts[0], counts[1]);
+}
+
+#[tokio::test]
+async fn the_constraints_that_stand_for_partitions_have_distinct_oids() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let site = "CREATE TABLE site (id int PRIMARY KEY) PARTITION BY LIST (id)";
+    run(&mut node(&cluster), site).await;
+    // At these distances, pairs of a key and a partition have the same hash: by the golden ratio,
+    // and by both moduli.
+    for distance in [0, 16_120, 46_368, 509 * 32_749, 2 * 509 * 32_749_u64] {
+        let counter = (50_000 + distance).to_be_bytes();
+        overwrite(&cluster.relay.client(), &Key(keys::next_oid()), &counter).await;
+        let pair = format!(
+            "CREATE TABLE site_{distance} PARTITION OF site FOR VALUES IN ({distance});
+            CREATE TABLE route_{distance} (at int REFERENCES site)"
+        );
+        run(&mut node(&cluster), &pair).await;
+    }
+    let found_by_oid = "SELECT DISTINCT oid FROM pg_constraint c
+        WHERE contype = 'f' AND pg_get_constraintdef(oid) LIKE '% ' || confrelid::regclass || '(id)'";
+    assert_eq!(run(&mut node(&cluster), found_by_oid).await.len(), 5 + 5 * 5);
 }

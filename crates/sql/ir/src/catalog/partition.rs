@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 pub use self::bound::{Bound, BoundValue, RangeValue};
 pub use self::pending::PendingDetach;
 pub use self::pruning::Allowed;
+pub(super) use self::references::class_of;
 use super::key_form::change_fields;
 use super::{Catalog, FieldPath, IndexColumn, Table};
 use crate::expr::{Expr, Kind};

@@ -41,6 +41,8 @@ pub(super) enum Term {
     Uses(Oid),
     /// The table to which a foreign key refers.
     References(Oid),
+    /// The [class](super::partition::class_of) of a foreign key.
+    KeyClass(u32),
     /// The parent of a partition, and a [slot](super::partition::Bound::slots) of its bound.
     Partition(Oid, Vec<u8>),
     /// The parent of a partition whose detach is pending.
@@ -67,7 +69,6 @@ pub(super) enum Group {
     /// Composite types, domains and range types.
     Types,
     Domains,
-    Partitioned,
     Collations,
     /// Tables with an inverted index, whose operator classes may be those of extensions.
     Inverted,
@@ -104,7 +105,11 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
             terms.extend([Term::Relation(name, schema), Term::Storage(table.storage)]);
             terms.extend(table.constraints().map(|(name, _)| constraint(name)));
             terms.extend(table.foreign_keys.iter().map(|key| Term::References(key.to)));
-            terms.extend(table.is_partitioned().then_some(Term::Group(Group::Partitioned)));
+            let declared = table
+                .foreign_keys
+                .iter()
+                .filter(|key| key.inherited_from.is_none());
+            terms.extend(declared.map(super::partition::class_of));
             terms.extend(
                 table
                     .pending_detach

@@ -3,40 +3,75 @@
 //! PostgreSQL stores them. Here the declared key alone is stored and enforced, so that adding a
 //! partition changes no referring table. These constraints are derived from it, for the system
 //! catalogs and for errors.
+//!
+//! So are their OIDs. A key and a partition give a *home*, which is a run of `RANKS` numbers, and
+//! the few pairs that share a home take these in the order of their age.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_types::Oid;
 
-use crate::catalog::contents::Search;
-use crate::catalog::terms::{Group, Term};
+use crate::catalog::terms::Term;
 use crate::catalog::{Catalog, ForeignKey, Table, generated_names};
 
-/// Their OIDs are the numbers from this one up to its double.
-const FIRST_DERIVED: u32 = 1 << 30;
+/// Keys fall into this many classes, and the catalog's index lists each class. It is a prime, as is
+/// [`HOMES`], so that OIDs at regular distances spread.
+const CLASSES: u32 = 509;
+/// The homes of one class.
+const HOMES: u32 = 32_749;
+/// The pairs that a home can tell apart. It takes some 100,000 pairs in one class to fill a home.
+const RANKS: u32 = 16;
+/// The numbers from here up to 2³¹ are those of no object, and of no type unless 2²⁸ were taken.
+const FIRST_DERIVED: u32 = (1 << 31) - CLASSES * HOMES * RANKS;
 
-/// What a key adds to the OIDs of partitions. The golden ratio keeps those of keys far apart.
-fn offset(key: Oid) -> u32 {
-    key.0.wrapping_mul(0x9e37_79b9) >> 2
-}
-
-fn derived_oid(key: Oid, partition: Oid) -> Oid {
-    Oid(FIRST_DERIVED + offset(key).wrapping_add(partition.0) % FIRST_DERIVED)
-}
-
-/// A key as it refers to a partition below `root`. It still has the name of the declared one.
-fn derived(key: &ForeignKey, root: &Table, partition: &Table) -> ForeignKey {
-    let inner = partition.parent().filter(|parent| *parent != root.oid);
-    ForeignKey {
-        oid: derived_oid(key.oid, partition.oid),
-        to: partition.oid,
-        to_columns: partition.ids_like(root, &key.to_columns),
-        inherited_from: Some(inner.map_or(key.oid, |parent| derived_oid(key.oid, parent))),
-        ..key.clone()
-    }
+/// The term under which the catalog's index lists the table of a declared key.
+pub(in crate::catalog) fn class_of(key: &ForeignKey) -> Term {
+    Term::KeyClass(key.oid.0 % CLASSES)
 }
 
 impl Catalog {
+    /// The pairs of a declared key and a partition in one home, the oldest first, with the key's
+    /// table.
+    fn pairs_at(&self, class: u32, home: u32) -> Vec<(&Table, &ForeignKey, &Table)> {
+        let (mut pairs, last) = (Vec::new(), self.last_oid().0);
+        for table in self.find(Term::KeyClass(class)).filter_map(|it| it.as_table()) {
+            for key in &table.foreign_keys {
+                let is_deriving = key.oid.0 % CLASSES == class
+                    && key.inherited_from.is_none()
+                    && self.table(key.to).is_some_and(Table::is_partitioned);
+                if is_deriving {
+                    let first = (home + HOMES - key.oid.0 % HOMES) % HOMES;
+                    let tables = (first..=last)
+                        .step_by(HOMES as usize)
+                        .filter_map(|oid| self.table(Oid(oid)));
+                    let partitions = tables.filter(|found| self.is_below(found, key.to));
+                    pairs.extend(partitions.map(|partition| (table, key, partition)));
+                }
+            }
+        }
+        pairs.sort_by_key(|(_, key, partition)| (key.oid.max(partition.oid), key.oid));
+        pairs
+    }
+
+    fn derived_oid(&self, key: Oid, partition: Oid) -> Oid {
+        let (class, home) = (key.0 % CLASSES, (key.0 + partition.0) % HOMES);
+        let mut pairs = self.pairs_at(class, home).into_iter();
+        let rank = pairs.position(|pair| (pair.1.oid, pair.2.oid) == (key, partition));
+        Oid(FIRST_DERIVED + (class * HOMES + home) * RANKS + rank.unwrap_or(0) as u32 % RANKS)
+    }
+
+    /// A key as it refers to a partition below `root`. It still has the name of the declared one.
+    fn derived(&self, key: &ForeignKey, root: &Table, partition: &Table) -> ForeignKey {
+        let inner = partition.parent().filter(|parent| *parent != root.oid);
+        ForeignKey {
+            oid: self.derived_oid(key.oid, partition.oid),
+            to: partition.oid,
+            to_columns: partition.ids_like(root, &key.to_columns),
+            inherited_from: Some(inner.map_or(key.oid, |parent| self.derived_oid(key.oid, parent))),
+            ..key.clone()
+        }
+    }
+
     /// The derived constraints of a table, each after the declared key for which it stands.
     pub fn derived_keys<'t>(&self, table: &'t Table) -> Vec<(&'t ForeignKey, ForeignKey)> {
         let mut all = Vec::new();
@@ -47,7 +82,7 @@ impl Catalog {
         {
             let Some(root) = self.table(key.to) else { continue };
             let partitions = self.descendants(root).into_iter();
-            all.extend(partitions.map(|partition| (key, derived(key, root, partition))));
+            all.extend(partitions.map(|partition| (key, self.derived(key, root, partition))));
         }
         // PostgreSQL names each one when both its key and its partition exist.
         all.sort_by_key(|(key, derived)| key.oid.max(derived.to));
@@ -87,23 +122,9 @@ impl Catalog {
 
     /// The derived constraint with this OID, and its table. Its name is that of the declared key.
     pub fn derived_key(&self, oid: Oid) -> Option<(&Table, ForeignKey)> {
-        let number = oid
-            .0
-            .checked_sub(FIRST_DERIVED)
-            .filter(|it| *it < FIRST_DERIVED)?;
-        self.keys_to_partitioned().find_map(|(table, key)| {
-            let partition = self.table(Oid(number.wrapping_sub(offset(key.oid)) % FIRST_DERIVED))?;
-            let root = self.ancestors(partition).find(|above| above.oid == key.to)?;
-            Some((table, derived(key, root, partition)))
-        })
-    }
-
-    /// The declared foreign keys that refer to partitioned tables.
-    pub fn keys_to_partitioned(&self) -> impl Iterator<Item = (&Table, &ForeignKey)> {
-        let partitioned = self.contents.search(Search::of(Term::Group(Group::Partitioned)));
-        let keys = partitioned
-            .into_iter()
-            .flat_map(|oid| self.direct_references_to(oid));
-        keys.filter(|(_, key)| key.inherited_from.is_none())
+        let number = oid.0.checked_sub(FIRST_DERIVED)?;
+        let (home, rank) = (number / RANKS, number % RANKS);
+        let (table, key, partition) = *self.pairs_at(home / HOMES, home % HOMES).get(rank as usize)?;
+        Some((table, self.derived(key, self.table(key.to)?, partition)))
     }
 }

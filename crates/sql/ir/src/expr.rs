@@ -240,6 +240,14 @@ impl Expr {
         }
     }
 
+    /// The column, if that is all it is.
+    pub fn as_var(&self) -> Option<ColumnId> {
+        match self.kind {
+            Kind::Var(id) => Some(id),
+            _ => None,
+        }
+    }
+
     /// The function and the arguments, if it is a call with two of them.
     #[inline]
     pub fn as_binary(&self) -> Option<(&'static Descriptor, &Self, &Self)> {

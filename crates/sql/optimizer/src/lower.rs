@@ -119,13 +119,7 @@ impl<'a> Lowering<'a> {
 
     /// Makes the columns live that an operator uses.
     fn use_columns(&mut self, plan: &Logical) {
-        plan.exprs(&mut |expr| {
-            visit_deep(expr, &mut |node| {
-                if let Kind::Var(id) = node.kind {
-                    self.live.push(id);
-                }
-            });
-        });
+        plan.exprs(&mut |expr| visit_deep(expr, &mut |node| self.live.extend(node.as_var())));
     }
 
     /// `above`: how many of the live columns are used above the operator rather than by it.

@@ -1,6 +1,6 @@
 //! What the passes need to know about expressions and plans.
 
-use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns};
 pub(crate) use meridian_sql_ir::logical::{has_subquery, is_volatile};
@@ -96,4 +96,10 @@ pub(crate) fn conjuncts_of(condition: Option<&Expr>) -> Vec<&Expr> {
         }
     }
     found
+}
+
+/// What an operator computes for a column, if the column is among its own.
+pub(crate) fn definition<T>(columns: &[(ColumnId, T)], id: ColumnId) -> Option<&T> {
+    let (_, found) = columns.iter().find(|(known, _)| *known == id)?;
+    Some(found)
 }

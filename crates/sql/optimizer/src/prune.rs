@@ -11,7 +11,7 @@ use meridian_sql_types::Datum;
 use meridian_sql_types::stack::with_stack;
 
 use crate::fold::substituted;
-use crate::properties::{has_effects, has_subquery, is_volatile};
+use crate::properties::{definition, has_effects, has_subquery, is_volatile};
 use crate::rewrite::conditions::count_nodes;
 use crate::rewrite::unique::{drop_dependent_keys, matches_once};
 
@@ -186,6 +186,11 @@ pub(crate) fn substitute(definition: Expr, reference: &Expr) -> Expr {
         Kind::Const(Datum::Null) => Expr::null(reference.ty),
         _ => definition,
     }
+}
+
+/// The definition of a node that is one of these columns.
+pub(crate) fn substituted_by(columns: &[(ColumnId, Expr)], node: &Expr) -> Option<Expr> {
+    Some(substitute(definition(columns, node.as_var()?)?.clone(), node))
 }
 
 fn is_small(expr: &Expr) -> bool {

@@ -12,8 +12,8 @@ use meridian_sql_types::Datum;
 use meridian_sql_types::stack::with_stack;
 
 use crate::leakproof::is_leakproof;
-use crate::properties::{has_subquery, is_volatile};
-use crate::prune::substitute;
+use crate::properties::{definition, has_subquery, is_volatile};
+use crate::prune::substituted_by;
 use crate::rewrite::conditions::{count_nodes, is_repeatable};
 use crate::rewrite::nulls::rejected;
 use crate::{guards, pullup};
@@ -145,25 +145,17 @@ fn through_definitions(
     opaque: &ColumnSet,
     inlines: bool,
 ) -> Vec<Expr> {
-    let definition = |id: &ColumnId| {
-        columns
-            .iter()
-            .find(|(known, _)| known == id)
-            .map(|(_, expr)| expr)
-    };
     let is_small = |value: &Expr| is_repeatable(value) && count_nodes(value) <= MAX_INLINED_NODES;
     let mut passing = extract(conditions, &|condition| {
         let may_grow = || inlines && !has_subquery(condition) && count_nodes(condition) <= MAX_GROWING_NODES;
         let can_copy = |value: &Expr| is_trivial(value) || (is_small(value) && may_grow());
-        let can_pass = |id: &ColumnId| !opaque.contains(id) && definition(id).is_none_or(can_copy);
+        let can_pass = |id: &ColumnId| !opaque.contains(id) && definition(columns, *id).is_none_or(can_copy);
         free_columns(condition).iter().all(can_pass)
     });
     for condition in &mut passing {
         visit_deep_mut(condition, &mut |node| {
-            if let Kind::Var(id) = &node.kind
-                && let Some(value) = definition(id)
-            {
-                *node = substitute(value.clone(), node);
+            if let Some(value) = substituted_by(columns, node) {
+                *node = value;
             }
         });
     }
@@ -178,10 +170,7 @@ fn is_trivial(expr: &Expr) -> bool {
 
 /// The columns that can differ within a group of DISTINCT or a partition of a window.
 fn varying_columns(plan: &Plan) -> ColumnSet {
-    let is_key = |keys: &[Expr], id: ColumnId| {
-        keys.iter()
-            .any(|key| matches!(key.kind, Kind::Var(known) if known == id))
-    };
+    let is_key = |keys: &[Expr], id: ColumnId| keys.iter().any(|key| key.as_var() == Some(id));
     let mut columns = plan.columns();
     columns.retain(|id| match plan {
         Plan::Distinct(_, keys) => !is_key(keys, *id),

@@ -17,7 +17,7 @@ use meridian_sql_ir::system::{self, Needs};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid};
 
-use crate::properties::{calls_volatile, comparison, conjuncts_of, contains, is_volatile};
+use crate::properties::{calls_volatile, comparison, conjuncts_of, contains, definition, is_volatile};
 
 /// The ids of copied columns begin here, above those of the binder and the rewrites.
 const FIRST_ID: u32 = 7 << 29;
@@ -300,19 +300,15 @@ impl Equality {
 /// The system relation and its column from which a column of a plan comes. Without its rows that
 /// have some value there, only the plan's rows with that value or with NULL change.
 fn origin(mut plan: &mut Plan, mut id: ColumnId) -> Option<(&mut Plan, ColumnId)> {
-    let defined = |columns: &[(ColumnId, Expr)], id: ColumnId| {
-        let found = columns.iter().find(|(known, _)| *known == id);
-        found.map(|(_, expr)| column_of(expr))
-    };
     while filtered_system(plan).is_none() {
         plan = match plan {
             Plan::Filter(input, _) | Plan::Sort(input, _) | Plan::ProjectSet(input, _) => input,
             Plan::Project(input, columns) => {
-                id = defined(columns, id).unwrap_or(Some(id))?;
+                id = definition(columns, id).map_or(Some(id), column_of)?;
                 input
             }
             Plan::Aggregate(aggregate) if aggregate.sets.len() == 1 => {
-                id = defined(&aggregate.keys, id)??;
+                id = column_of(definition(&aggregate.keys, id)?)?;
                 &mut aggregate.input
             }
             Plan::Join(join) => match join.left.columns().contains(&id) {

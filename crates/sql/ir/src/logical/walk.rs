@@ -295,7 +295,7 @@ impl Plan {
     /// The columns that it uses without defining them.
     pub fn free_columns(&self) -> ColumnSet {
         let mut free = ColumnSet::new();
-        self.visit_exprs(&mut |node| add_var(node, &mut free));
+        self.visit_exprs(&mut |node| free.extend(node.as_var()));
         self.remove_defined(&mut free);
         free
     }
@@ -310,16 +310,10 @@ impl Plan {
     }
 }
 
-fn add_var(node: &Expr, columns: &mut ColumnSet) {
-    if let Kind::Var(id) = node.kind {
-        columns.insert(id);
-    }
-}
-
 /// The columns that an expression uses, apart from those that its subqueries define.
 pub fn free_columns(expr: &Expr) -> ColumnSet {
     let mut free = ColumnSet::new();
-    visit_deep(expr, &mut |node| add_var(node, &mut free));
+    visit_deep(expr, &mut |node| free.extend(node.as_var()));
     expr.walk(&mut |node| {
         if let Kind::Subquery(subquery) = &node.kind {
             subquery.query.plan.remove_defined(&mut free);

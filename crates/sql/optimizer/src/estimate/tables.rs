@@ -126,10 +126,7 @@ impl Tables {
     pub(super) fn new(plans: &[&Plan]) -> Self {
         let (mut scans, mut columns, mut sources) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         let mut ctes = BTreeMap::new();
-        let copied = |(id, expr): &(ColumnId, Expr)| match unwidened(expr).kind {
-            Kind::Var(source) => Some((*id, source)),
-            _ => None,
-        };
+        let copied = |(id, expr): &(ColumnId, Expr)| Some((*id, unwidened(expr).as_var()?));
         for plan in plans {
             plan.visit(&mut |plan| match plan {
                 Plan::Scan(table, ids) => {
@@ -320,10 +317,8 @@ impl Estimator<'_> {
 
     /// Whether an expression is a table's column that is the first key of an index.
     pub(crate) fn is_indexed(&self, expr: &Expr) -> bool {
-        let Kind::Var(id) = unwidened(expr).kind else {
-            return false;
-        };
-        self.tables.origin(id).is_some_and(|(scan, position)| {
+        let origin = unwidened(expr).as_var().and_then(|id| self.tables.origin(id));
+        origin.is_some_and(|(scan, position)| {
             let column = scan.table.columns.get(position).map(|column| column.id);
             let leads = |index: &Index| index.columns.first().map(|key| key.column) == column;
             scan.table
@@ -359,11 +354,7 @@ impl Estimator<'_> {
 
     fn expression_distribution(&self, expr: &Expr) -> Option<Distribution<'_>> {
         let mut used = None;
-        expr.walk(&mut |node| {
-            if let Kind::Var(id) = node.kind {
-                used = Some(id);
-            }
-        });
+        expr.walk(&mut |node| used = node.as_var().or(used));
         let scan = self.scan(&[used?])?;
         let mut whole = self
             .all_indexes(scan)

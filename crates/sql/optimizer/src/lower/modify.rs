@@ -1,6 +1,5 @@
 //! Lowers INSERT, UPDATE and DELETE.
 
-use meridian_sql_ir::expr::Kind;
 use meridian_sql_ir::logical::{self, ColumnId, Plan as Logical};
 use meridian_sql_ir::plan::{Modify, Operation, Plan};
 use meridian_sql_types::SqlResult;
@@ -118,11 +117,7 @@ impl Lowering<'_> {
         let needed = modify.rules.needed_columns(&modify.table, assigned.as_deref());
         // The expressions of this operator and of those above it are live already.
         let mut used = self.live.clone();
-        modify.input.visit_exprs(&mut |node| {
-            if let Kind::Var(id) = node.kind {
-                used.push(id);
-            }
-        });
+        modify.input.visit_exprs(&mut |node| used.extend(node.as_var()));
         modify
             .input
             .transform(&mut |plan| plan.listed_mut(&mut |id| used.push(*id)));

@@ -11,7 +11,8 @@ use super::{Lowered, Lowering};
 use crate::ordering::{
     Wanted, expect_early_stop, is_approximate, is_constant, is_distance, limit_scan, skipping_scan,
 };
-use crate::prune::substitute;
+use crate::properties::definition;
+use crate::prune::substituted_by;
 use crate::rewrite::conditions::is_repeatable;
 
 /// The rows that LIMIT and OFFSET take together. NULL: all.
@@ -94,10 +95,7 @@ impl Lowering<'_> {
         let input = aggregate.input.take();
         let is_simple = matches!(aggregate.sets.as_slice(), [set] if set.len() == aggregate.keys.len());
         let over_input = |key: &SortKey| {
-            let (_, expr) = aggregate
-                .keys
-                .iter()
-                .find(|(id, _)| matches!(key.expr.kind, Kind::Var(known) if known == *id))?;
+            let expr = definition(&aggregate.keys, key.expr.as_var()?)?;
             let is_plain = is_repeatable(expr) && expr.ty.oid != Oid::BPCHAR && !is_marked(expr);
             is_plain.then(|| SortKey {
                 expr: expr.clone(),
@@ -174,15 +172,10 @@ impl Lowering<'_> {
 
 /// What is wanted of the input of a projection that defines these columns.
 pub(super) fn below_projection(wanted: &Wanted, columns: &[(ColumnId, Expr)]) -> Wanted {
-    let definition = |id: &ColumnId| {
-        columns
-            .iter()
-            .find(|(known, _)| known == id)
-            .map(|(_, expr)| expr)
-    };
     let may_copy = |value: &Expr| is_repeatable(value) || wanted.accepts_nearest && is_distance(value);
-    let is_plain = |id: &ColumnId| definition(id).is_none_or(may_copy);
-    let is_column = |id: &ColumnId| definition(id).is_none_or(|value| matches!(value.kind, Kind::Var(_)));
+    let is_plain = |id: &ColumnId| definition(columns, *id).is_none_or(may_copy);
+    let is_column =
+        |id: &ColumnId| definition(columns, *id).is_none_or(|value| matches!(value.kind, Kind::Var(_)));
     let mut below = wanted.clone();
     let plain = below
         .order
@@ -199,10 +192,7 @@ pub(super) fn below_projection(wanted: &Wanted, columns: &[(ColumnId, Expr)]) ->
         below.order.truncate(plain);
     }
     for key in &mut below.order {
-        key.expr.replace(&mut |node| match &node.kind {
-            Kind::Var(id) => Some(substitute(definition(id)?.clone(), node)),
-            _ => None,
-        });
+        key.expr.replace(&mut |node| substituted_by(columns, node));
     }
     below
 }

@@ -35,10 +35,7 @@ pub(super) fn not(input: Expr) -> Expr {
 /// The column whose stored values are equal and ordered like the expression.
 pub(super) fn column_of(expr: &Expr) -> Option<ColumnId> {
     let expr = unwidened(expr);
-    match expr.kind {
-        Kind::Var(id) if !has_uneven_padding(expr.ty) => Some(id),
-        _ => None,
-    }
+    expr.as_var().filter(|_| !has_uneven_padding(expr.ty))
 }
 
 /// Whether a copy of an expression has the same value, and runs no plan.

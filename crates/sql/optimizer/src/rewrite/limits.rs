@@ -10,7 +10,7 @@ use meridian_sql_types::{Datum, Oid};
 use super::conditions::{count_nodes, is_repeatable};
 use crate::parameters::has_parameter;
 use crate::properties::{has_effects, is_volatile};
-use crate::prune::substitute;
+use crate::prune::substituted_by;
 use crate::pullup;
 
 /// A sort key does not grow further by the definitions of its columns.
@@ -103,12 +103,7 @@ fn limit_inputs(plan: &mut Plan, keys: Vec<SortKey>, count: &Expr, is_worthwhile
     };
     with_stack(|| match plan {
         Plan::Project(input, columns) => {
-            let definition = |node: &Expr| {
-                let (_, value) = columns
-                    .iter()
-                    .find(|(id, _)| matches!(node.kind, Kind::Var(used) if used == *id))?;
-                Some(substitute(value.clone(), node))
-            };
+            let definition = |node: &Expr| substituted_by(columns, node);
             limit_inputs(input, replaced(&keys, &definition), count, is_worthwhile);
         }
         // Each left row gives at least one row.
@@ -135,10 +130,7 @@ fn limit_inputs(plan: &mut Plan, keys: Vec<SortKey>, count: &Expr, is_worthwhile
 fn limit_union(set: &mut Set, keys: &[SortKey], count: &Expr) {
     for input in &mut set.inputs {
         let source = |node: &Expr| {
-            let position = set
-                .columns
-                .iter()
-                .position(|id| matches!(node.kind, Kind::Var(used) if used == *id))?;
+            let position = set.columns.iter().position(|id| node.as_var() == Some(*id))?;
             Some(Expr::var(*input.columns.get(position)?, node.ty))
         };
         let keys = replaced(keys, &source);

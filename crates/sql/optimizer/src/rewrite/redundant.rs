@@ -74,10 +74,10 @@ fn null_test(condition: &Expr) -> Option<(ColumnId, bool)> {
     let Kind::IsNull(value) = &test.kind else {
         return None;
     };
-    match value.kind {
-        Kind::Var(id) if value.ty.oid != Oid::RECORD => Some((id, wants_null)),
-        _ => None,
-    }
+    Some((
+        value.as_var().filter(|_| value.ty.oid != Oid::RECORD)?,
+        wants_null,
+    ))
 }
 
 fn decide_null_tests(scan: &Plan, conditions: &mut Vec<Expr>) {

@@ -15,7 +15,7 @@ use meridian_sql_ir::plan::has_uneven_padding;
 use meridian_sql_types::{Datum, Oid};
 
 use super::{Uncorrelated, is_over};
-use crate::properties::has_subquery;
+use crate::properties::{definition, has_subquery};
 use crate::rewrite::Rewriter;
 use crate::rewrite::conditions::{can_fail, can_plan_fail, equalities, is_repeatable};
 
@@ -78,13 +78,7 @@ impl Rewriter<'_> {
         for condition in on.iter_mut().filter(|condition| !is_over(condition, &outer)) {
             keys.push(self.take_key(condition, &own, &outer)?);
         }
-        value.replace(&mut |node| {
-            let (_, call) = aggregate
-                .aggregates
-                .iter()
-                .find(|(id, _)| matches!(node.kind, Kind::Var(used) if used == *id))?;
-            Some(or_empty(node, call))
-        });
+        value.replace(&mut |node| Some(or_empty(node, definition(&aggregate.aggregates, node.as_var()?)?)));
         let plan = Plan::Aggregate(Box::new(Aggregate {
             input: plan,
             sets: vec![(0..keys.len()).collect()],

@@ -54,7 +54,7 @@ impl Classes {
         for class in &mut self.0 {
             class
                 .members
-                .retain(|member| id_of(member).is_some_and(|id| !columns.contains(&id)));
+                .retain(|member| member.as_var().is_some_and(|id| !columns.contains(&id)));
         }
     }
 
@@ -63,7 +63,7 @@ impl Classes {
         let class = |(id, key): &(ColumnId, Expr)| {
             Some(Class {
                 members: vec![Expr::var(*id, key.ty)],
-                restrictions: self.restrictions(id_of(unwidened(key))?).to_vec(),
+                restrictions: self.restrictions(unwidened(key).as_var()?).to_vec(),
             })
         };
         Self(keys.iter().filter_map(class).collect())
@@ -121,7 +121,7 @@ impl Classes {
     fn position(&self, id: ColumnId) -> Option<usize> {
         self.0
             .iter()
-            .position(|class| class.members.iter().any(|member| id_of(member) == Some(id)))
+            .position(|class| class.members.iter().any(|member| member.as_var() == Some(id)))
     }
 
     fn restrictions(&self, id: ColumnId) -> &[Rc<Restriction>] {
@@ -130,13 +130,16 @@ impl Classes {
     }
 
     fn class_of(&mut self, column: &Member) -> usize {
-        id_of(column).and_then(|id| self.position(id)).unwrap_or_else(|| {
-            self.0.push(Class {
-                members: vec![column.clone()],
-                restrictions: Vec::new(),
-            });
-            self.0.len() - 1
-        })
+        column
+            .as_var()
+            .and_then(|id| self.position(id))
+            .unwrap_or_else(|| {
+                self.0.push(Class {
+                    members: vec![column.clone()],
+                    restrictions: Vec::new(),
+                });
+                self.0.len() - 1
+            })
     }
 }
 
@@ -255,12 +258,5 @@ fn is_same_value(a: &Expr, b: &Expr) -> bool {
 }
 
 fn member<'a>(operand: &'a Expr, outer: &ColumnSet) -> Option<&'a Member> {
-    Some(unwidened(operand)).filter(|column| id_of(column).is_some_and(|id| !outer.contains(&id)))
-}
-
-fn id_of(expr: &Expr) -> Option<ColumnId> {
-    match expr.kind {
-        Kind::Var(id) => Some(id),
-        _ => None,
-    }
+    Some(unwidened(operand)).filter(|column| column.as_var().is_some_and(|id| !outer.contains(&id)))
 }

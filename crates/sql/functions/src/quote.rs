@@ -5,6 +5,7 @@ use super::strings::write;
 use super::{Function, Volatility};
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::memory::Scratch;
+use meridian_sql_types::scan::Scan;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use meridian_sql_types::{limits, types};
 
@@ -129,28 +130,15 @@ impl Reader<'_> {
         })
     }
 
-    fn skip(&mut self, character: char) {
-        self.rest = self.rest.get(character.len_utf8()..).unwrap_or_default();
-    }
-
     fn take_if(&mut self, wanted: char) -> SqlResult<bool> {
-        let is_next = self.peek()? == wanted;
-        if is_next {
-            self.skip(wanted);
-        }
-        Ok(is_next)
+        Ok(self.peek()? == wanted && self.rest.take_char().is_some())
     }
 
     fn number(&mut self) -> SqlResult<Option<i32>> {
-        let end = self
-            .rest
-            .find(|character: char| !character.is_ascii_digit())
-            .unwrap_or(self.rest.len());
-        if end == 0 {
+        let digits = self.rest.digits();
+        if digits.is_empty() {
             return Ok(None);
         }
-        let (digits, rest) = self.rest.split_at(end);
-        self.rest = rest;
         let number = digits
             .parse()
             .map_err(|_| SqlError::out_of_range("number is out of range"))?;
@@ -271,7 +259,7 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                     .hint("For a single \"%\" use \"%%\"."),
             );
         }
-        reader.skip(kind);
+        reader.rest.take_char();
         let width = match specifier.width {
             Width::Fixed(width) => width,
             Width::Argument(position) => width_of(arguments.take(position)?, context)?,

@@ -8,8 +8,8 @@ use super::regex_posix::{self, Flavor};
 use super::regex_tree::{Greed, Node, Translated};
 use ::regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
 use meridian_sql_types::error::state;
-use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::limits;
+use meridian_sql_types::scan::Scan;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// The largest count in a quantifier.
@@ -174,28 +174,6 @@ pub fn parse(pattern: &str, options: Options) -> SqlResult<Translated> {
 }
 
 impl Parser<'_> {
-    fn peek(&self) -> Option<char> {
-        self.rest.chars().next()
-    }
-
-    fn next(&mut self) -> Option<char> {
-        tick(16);
-        let mut characters = self.rest.chars();
-        let next = characters.next();
-        self.rest = characters.as_str();
-        next
-    }
-
-    fn take(&mut self, prefix: &str) -> bool {
-        match self.rest.strip_prefix(prefix) {
-            Some(rest) => {
-                self.rest = rest;
-                true
-            }
-            None => false,
-        }
-    }
-
     /// Reads options like `(?i)`, which may only be at the beginning.
     fn embedded_options(&mut self) -> SqlResult<()> {
         let is_options = self
@@ -205,8 +183,8 @@ impl Parser<'_> {
         if self.options.is_literal || self.options.flavor != Flavor::Advanced || !is_options {
             return Ok(());
         }
-        self.take("(?");
-        while let Some(letter) = self.next() {
+        self.rest.eat("(?");
+        while let Some(letter) = self.rest.take_char() {
             if letter == ')' {
                 return Ok(());
             }
@@ -240,7 +218,7 @@ impl Parser<'_> {
             return Err(too_complex());
         }
         let mut branches = vec![self.branch(depth)?];
-        while self.take("|") {
+        while self.rest.eat("|") {
             branches.push(self.branch(depth)?);
         }
         Ok(match (branches.pop(), branches.is_empty()) {
@@ -256,7 +234,7 @@ impl Parser<'_> {
         let mut nodes = Vec::new();
         loop {
             self.skip_space();
-            if matches!(self.peek(), None | Some('|' | ')')) {
+            if matches!(self.rest.peek(), None | Some('|' | ')')) {
                 return Ok(Node::Sequence(nodes));
             }
             let (atom, is_place) = self.atom(depth)?;
@@ -280,13 +258,13 @@ impl Parser<'_> {
     fn atom(&mut self, depth: usize) -> SqlResult<(Node, bool)> {
         let flags = if self.options.is_ascii { "-u" } else { "" };
         let place = |place: &str| Ok((Node::Translated(format!("(?{flags}:{place})")), true));
-        let Some(first) = self.next() else {
+        let Some(first) = self.rest.take_char() else {
             return Err(SqlError::internal("an expression ended early"));
         };
         let node = match first {
             '(' => return self.group(depth),
-            '[' if self.take("[:<:]]") => return place(r"\b{start}"),
-            '[' if self.take("[:>:]]") => return place(r"\b{end}"),
+            '[' if self.rest.eat("[:<:]]") => return place(r"\b{start}"),
+            '[' if self.rest.eat("[:>:]]") => return place(r"\b{end}"),
             '[' => self.bracket()?,
             '.' if self.options.stops_at_lines => Node::Translated("[^\\n]".to_owned()),
             '.' => Node::Translated("(?s:.)".to_owned()),
@@ -313,7 +291,7 @@ impl Parser<'_> {
     fn group(&mut self, depth: usize) -> SqlResult<(Node, bool)> {
         let kind = ["?:", "?=", "?!", "?<=", "?<!"]
             .into_iter()
-            .find(|kind| self.take(kind));
+            .find(|kind| self.rest.eat(kind));
         let around = kind.filter(|kind| *kind != "?:");
         let number = (kind.is_none() && !self.is_looking).then_some(self.groups + 1);
         self.groups = number.unwrap_or(self.groups);
@@ -323,7 +301,7 @@ impl Parser<'_> {
         let inner = Box::new(self.alternatives(depth + 1)?);
         self.is_looking = was_looking;
         self.open.truncate(were_open);
-        if !self.take(")") {
+        if !self.rest.eat(")") {
             return Err(invalid(BAD_PARENTHESES));
         }
         let node = match around {
@@ -338,12 +316,7 @@ impl Parser<'_> {
     }
 
     fn number(&mut self) -> SqlResult<Option<u32>> {
-        let end = self
-            .rest
-            .find(|character: char| !character.is_ascii_digit())
-            .unwrap_or(self.rest.len());
-        let (digits, rest) = self.rest.split_at(end);
-        self.rest = rest;
+        let digits = self.rest.digits();
         if digits.is_empty() {
             return Ok(None);
         }
@@ -354,14 +327,14 @@ impl Parser<'_> {
     }
 
     fn quantifier(&mut self) -> SqlResult<Option<Quantifier>> {
-        let (least, most, is_fixed) = match self.peek() {
+        let (least, most, is_fixed) = match self.rest.peek() {
             Some('*') => (0, None, false),
             Some('+') => (1, None, false),
             Some('?') => (0, Some(1), false),
             Some('{') if self.rest.as_bytes().get(1).is_some_and(u8::is_ascii_digit) => {
-                self.next();
+                self.rest.take_char();
                 let least = self.number()?.unwrap_or(0);
-                let (most, is_fixed) = if self.take(",") {
+                let (most, is_fixed) = if self.rest.eat(",") {
                     (self.number()?, false)
                 } else {
                     (Some(least), true)
@@ -381,8 +354,8 @@ impl Parser<'_> {
             }
             _ => return Ok(None),
         };
-        self.next();
-        let greed = if self.take("?") {
+        self.rest.take_char();
+        let greed = if self.rest.eat("?") {
             Greed::Lazy
         } else {
             Greed::Greedy
@@ -418,7 +391,7 @@ impl Parser<'_> {
             if number > self.groups || self.is_looking || self.open.contains(&number) {
                 return Err(invalid("invalid backreference number"));
             }
-            self.rest = self.rest.trim_start_matches(|digit: char| digit.is_ascii_digit());
+            self.rest.digits();
             return Ok(Escape::BackReference(number));
         }
         let length = end(|digit| matches!(digit, '0'..='7')).min(2);
@@ -432,7 +405,7 @@ impl Parser<'_> {
     }
 
     fn escape(&mut self) -> SqlResult<Escape> {
-        let Some(letter) = self.next() else {
+        let Some(letter) = self.rest.take_char() else {
             return Err(invalid(BAD_ESCAPE));
         };
         Ok(match letter {
@@ -446,7 +419,7 @@ impl Parser<'_> {
             't' => Escape::Character('\t'),
             'v' => Escape::Character('\x0b'),
             'c' => {
-                let letter = self.next().ok_or_else(|| invalid(BAD_ESCAPE))?;
+                let letter = self.rest.take_char().ok_or_else(|| invalid(BAD_ESCAPE))?;
                 Escape::Character(char::from_u32(u32::from(letter) & 0x1f).unwrap_or_default())
             }
             'u' => self.hexadecimal(4)?,
@@ -476,7 +449,7 @@ impl Parser<'_> {
 
     /// `[...]`, after the first bracket.
     fn bracket(&mut self) -> SqlResult<Node> {
-        let is_negated = self.take("^");
+        let is_negated = self.rest.eat("^");
         let mut class = String::from(if is_negated { "[^" } else { "[" });
         if is_negated && self.options.stops_at_lines {
             class += "\\n";
@@ -485,7 +458,7 @@ impl Parser<'_> {
         let mut ranges = Vec::new();
         let mut named = Vec::new();
         loop {
-            if !is_first && self.take("]") {
+            if !is_first && self.rest.eat("]") {
                 push_ranges(&mut class, ranges);
                 class.push(']');
                 return Ok(Node::Translated(class));
@@ -508,7 +481,7 @@ impl Parser<'_> {
 
             let mut range = start..=start;
             if self.rest.starts_with('-') && !self.rest.starts_with("-]") {
-                self.next();
+                self.rest.take_char();
                 match self.bracket_item()? {
                     Escape::Character(end) if end >= start => range = start..=end,
                     _ => return Err(invalid("invalid character range")),
@@ -530,7 +503,7 @@ impl Parser<'_> {
     /// A character or class between brackets.
     fn bracket_item(&mut self) -> SqlResult<Escape> {
         for (open, close) in [("[:", ":]"), ("[.", ".]"), ("[=", "=]")] {
-            if !self.take(open) {
+            if !self.rest.eat(open) {
                 continue;
             }
             let (name, rest) = self.rest.split_once(close).ok_or_else(|| invalid(BAD_BRACKETS))?;
@@ -546,7 +519,7 @@ impl Parser<'_> {
                     .ok_or_else(|| invalid("invalid collating element")),
             };
         }
-        match self.next() {
+        match self.rest.take_char() {
             None => Err(invalid(BAD_BRACKETS)),
             Some('\\') => self.escape(),
             Some(character) => Ok(Escape::Character(character)),

@@ -18,6 +18,7 @@ pub mod nearest;
 pub mod progress;
 pub mod random;
 pub mod roles;
+pub mod scan;
 mod seldom;
 pub mod session;
 pub mod settings;

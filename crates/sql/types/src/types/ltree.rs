@@ -11,6 +11,7 @@ use std::fmt;
 use super::opaque::Codec;
 use crate::error::state;
 use crate::interrupt::{Pace, tick};
+use crate::scan::Scan;
 use crate::{Datum, Oid, SqlError, SqlResult, unicode};
 
 pub(super) const CODEC: Codec = Codec {
@@ -154,21 +155,6 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn eat(&mut self, symbol: char) -> bool {
-        self.rest
-            .strip_prefix(symbol)
-            .map(|rest| self.rest = rest)
-            .is_some()
-    }
-
-    fn take_while(&mut self, is_wanted: fn(char) -> bool) -> &'a str {
-        let end = self.rest.char_indices().paced().find(|(_, c)| !is_wanted(*c));
-        let (taken, rest) = self.rest.split_at(end.map_or(self.rest.len(), |(at, _)| at));
-        tick(8);
-        self.rest = rest;
-        taken
-    }
-
     /// The position of the next character, from 1.
     fn position(&self) -> usize {
         self.text[..self.text.len() - self.rest.len()].chars().count() + 1
@@ -192,14 +178,14 @@ impl<'a> Scanner<'a> {
 
     /// Takes the dot after an item, unless the text ends there.
     fn has_next_item(&mut self) -> SqlResult<bool> {
-        match self.eat('.') {
+        match self.rest.eat(".") {
             false if !self.rest.is_empty() => Err(self.unexpected()),
             has_next => Ok(has_next),
         }
     }
 
     fn label(&mut self) -> SqlResult<&'a str> {
-        let label = self.take_while(is_in_label);
+        let label = self.rest.take_while(is_in_label);
         match label.chars().count() {
             0 => Err(self.unexpected()),
             1..=MAX_LABEL_CHARACTERS => Ok(label),
@@ -214,7 +200,7 @@ impl<'a> Scanner<'a> {
 
     fn word(&mut self) -> SqlResult<Word<'a>> {
         let text = self.label()?;
-        let modifiers = self.take_while(|c| matches!(c, '%' | '@' | '*'));
+        let modifiers = self.rest.take_while(|c| matches!(c, '%' | '@' | '*'));
         Ok(Word {
             text,
             is_by_parts: modifiers.contains('%'),

@@ -12,6 +12,7 @@ pub mod syntax;
 pub mod vector;
 
 use crate::interrupt::tick;
+use crate::scan::Scan;
 use crate::{SqlError, SqlResult};
 
 /// The maximum length of a lexeme, in bytes.
@@ -64,22 +65,6 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    fn peek(&self) -> Option<char> {
-        self.rest.chars().next()
-    }
-
-    fn take(&mut self) -> Option<char> {
-        tick(8);
-        let mut chars = self.rest.chars();
-        let next = chars.next();
-        self.rest = chars.as_str();
-        next
-    }
-
-    fn eat(&mut self, wanted: char) -> bool {
-        self.peek() == Some(wanted) && self.take().is_some()
-    }
-
     /// Skips white space, and tells whether more follows.
     fn has_more(&mut self) -> bool {
         self.rest = self.rest.trim_start();
@@ -88,13 +73,8 @@ impl<'a> Cursor<'a> {
 
     /// Reads digits. A number that is too large becomes the largest.
     fn number(&mut self) -> Option<usize> {
-        let after = self.rest.trim_start_matches(|c: char| c.is_ascii_digit());
-        let digits = self
-            .rest
-            .strip_suffix(after)
-            .filter(|digits| !digits.is_empty())?;
-        self.rest = after;
-        Some(digits.parse().unwrap_or(usize::MAX))
+        let digits = self.rest.digits();
+        (!digits.is_empty()).then(|| digits.parse().unwrap_or(usize::MAX))
     }
 
     fn error(&self, what: &str) -> SqlError {
@@ -108,20 +88,20 @@ impl<'a> Cursor<'a> {
 
     /// Reads a lexeme. Without quotes, it ends before a space, a colon or one of `delimiters`.
     fn lexeme(&mut self, delimiters: &str) -> SqlResult<String> {
-        let is_quoted = self.eat('\'');
+        let is_quoted = self.rest.eat("'");
         let mut lexeme = String::new();
         loop {
             let ends =
                 |c: char| c.is_whitespace() || delimiters.contains(c) || c == ':' && !lexeme.is_empty();
-            if !is_quoted && self.peek().is_none_or(ends) {
+            if !is_quoted && self.rest.peek().is_none_or(ends) {
                 break;
             }
-            match self.take().ok_or_else(|| self.syntax_error())? {
-                '\\' => lexeme.push(self.take().ok_or_else(|| {
+            match self.rest.take_char().ok_or_else(|| self.syntax_error())? {
+                '\\' => lexeme.push(self.rest.take_char().ok_or_else(|| {
                     let message = format!("there is no escaped character: \"{}\"", self.whole);
                     SqlError::syntax(message)
                 })?),
-                '\'' if is_quoted && !self.eat('\'') => break,
+                '\'' if is_quoted && !self.rest.eat("'") => break,
                 c => lexeme.push(c),
             }
         }

@@ -6,6 +6,7 @@ use bigdecimal::BigDecimal;
 
 use crate::error::state;
 use crate::interrupt::tick;
+use crate::scan::Scan;
 use crate::types::json::number;
 use crate::{SqlError, SqlResult};
 
@@ -46,34 +47,23 @@ pub fn syntax_error(near: &str) -> SqlError {
 
 struct Lexer<'a> {
     text: &'a str,
-    at: usize,
+    rest: &'a str,
 }
 
-impl<'a> Lexer<'a> {
-    fn rest(&self) -> &'a str {
-        self.text.get(self.at..).unwrap_or_default()
-    }
-
-    fn peek(&self) -> Option<char> {
-        tick(2);
-        self.rest().chars().next()
-    }
-
-    fn next(&mut self) -> Option<char> {
-        let found = self.peek()?;
-        self.at += found.len_utf8();
-        Some(found)
+impl Lexer<'_> {
+    /// The offset of the next character.
+    fn at(&self) -> usize {
+        self.text.len() - self.rest.len()
     }
 
     fn skip_blank(&mut self) -> SqlResult<()> {
         loop {
-            let rest = self.rest().trim_start_matches([' ', '\t', '\n', '\r', '\u{c}']);
-            self.at = self.text.len() - rest.len();
-            if !rest.starts_with("/*") {
+            self.rest.take_while(|c| c.is_ascii_whitespace());
+            if !self.rest.starts_with("/*") {
                 return Ok(());
             }
-            match rest.find("*/") {
-                Some(end) => self.at += end + 2,
+            match self.rest.split_once("*/") {
+                Some((_, rest)) => self.rest = rest,
                 None => {
                     return Err(SqlError::syntax(
                         "unexpected end of comment at end of jsonpath input",
@@ -87,10 +77,10 @@ impl<'a> Lexer<'a> {
         let mut code = 0;
         let mut count = 0;
         while count < *length.end()
-            && let Some(digit) = self.peek().and_then(|found| found.to_digit(16))
+            && let Some(digit) = self.rest.peek().and_then(|found| found.to_digit(16))
         {
             code = code * 16 + digit;
-            self.at += 1;
+            self.rest.take_char();
             count += 1;
         }
         if length.contains(&count) {
@@ -101,12 +91,11 @@ impl<'a> Lexer<'a> {
     }
 
     fn unicode(&mut self) -> SqlResult<u32> {
-        if self.peek() != Some('{') {
+        if !self.rest.eat("{") {
             return self.hexadecimal(4..=4);
         }
-        self.at += 1;
         let code = self.hexadecimal(1..=6)?;
-        match self.next() {
+        match self.rest.take_char() {
             Some('}') => Ok(code),
             _ => Err(SqlError::syntax("invalid Unicode escape sequence")),
         }
@@ -114,7 +103,7 @@ impl<'a> Lexer<'a> {
 
     /// Reads what follows a backslash.
     fn escape(&mut self) -> SqlResult<char> {
-        let code = match self.next() {
+        let code = match self.rest.take_char() {
             Some('b') => return Ok('\u{8}'),
             Some('f') => return Ok('\u{c}'),
             Some('n') => return Ok('\n'),
@@ -123,13 +112,10 @@ impl<'a> Lexer<'a> {
             Some('v') => return Ok('\u{b}'),
             Some('x') => self.hexadecimal(2..=2)?,
             Some('u') => match self.unicode()? {
-                high @ 0xd800..=0xdbff if self.rest().starts_with("\\u") => {
-                    self.at += 2;
-                    match self.unicode()? {
-                        low @ 0xdc00..=0xdfff => 0x10000 + ((high & 0x3ff) << 10) + (low & 0x3ff),
-                        _ => high,
-                    }
-                }
+                high @ 0xd800..=0xdbff if self.rest.eat("\\u") => match self.unicode()? {
+                    low @ 0xdc00..=0xdfff => 0x10000 + ((high & 0x3ff) << 10) + (low & 0x3ff),
+                    _ => high,
+                },
                 code => code,
             },
             Some(other) => return Ok(other),
@@ -153,10 +139,10 @@ impl<'a> Lexer<'a> {
 
     /// Reads a text in quotes, from the first quote on.
     fn quoted(&mut self) -> SqlResult<String> {
-        self.at += 1;
+        self.rest.take_char();
         let mut text = String::new();
         loop {
-            match self.next() {
+            match self.rest.take_char() {
                 Some('"') => return Ok(text),
                 Some('\\') => text.push(self.escape()?),
                 Some(other) => text.push(other),
@@ -171,42 +157,28 @@ impl<'a> Lexer<'a> {
 
     fn word(&mut self) -> SqlResult<String> {
         let mut word = String::new();
-        while let Some(found) = self.peek().filter(|found| is_name(*found)) {
-            self.at += found.len_utf8();
+        while let Some(found) = self.rest.peek().filter(|found| is_name(*found)) {
+            self.rest.take_char();
             word.push(if found == '\\' { self.escape()? } else { found });
         }
         Ok(word)
     }
 
-    fn digits(&mut self) -> usize {
-        let rest = self.rest();
-        let count = rest.len()
-            - rest
-                .trim_start_matches(|digit: char| digit.is_ascii_digit())
-                .len();
-        self.at += count;
-        count
-    }
-
     fn number(&mut self) -> SqlResult<Token> {
-        let start = self.at;
-        let has_leading_zero = self.rest().starts_with('0') && self.digits() > 1;
-        self.digits();
-        if self.peek() == Some('.') {
-            self.at += 1;
-            self.digits();
+        let start = self.at();
+        let has_leading_zero = self.rest.starts_with('0') && self.rest.digits().len() > 1;
+        self.rest.digits();
+        if self.rest.eat(".") {
+            self.rest.digits();
         }
-        if matches!(self.peek(), Some('e' | 'E')) {
-            self.at += 1;
-            if matches!(self.peek(), Some('+' | '-')) {
-                self.at += 1;
-            }
-            self.digits();
+        if self.rest.eat("e") || self.rest.eat("E") {
+            _ = self.rest.eat("+") || self.rest.eat("-");
+            self.rest.digits();
         }
-        let text = self.text.get(start..self.at).unwrap_or_default();
-        if has_leading_zero || self.peek().is_some_and(is_name) || text.ends_with(['e', 'E', '+', '-']) {
-            self.next();
-            let near = self.text.get(start..self.at).unwrap_or_default();
+        let text = self.text.get(start..self.at()).unwrap_or_default();
+        if has_leading_zero || self.rest.peek().is_some_and(is_name) || text.ends_with(['e', 'E', '+', '-']) {
+            self.rest.take_char();
+            let near = self.text.get(start..self.at()).unwrap_or_default();
             return Err(SqlError::syntax(format!(
                 "trailing junk after numeric literal at or near \"{near}\" of jsonpath input"
             )));
@@ -217,7 +189,7 @@ impl<'a> Lexer<'a> {
     fn token(&mut self) -> SqlResult<Option<Token>> {
         tick(64);
         self.skip_blank()?;
-        let rest = self.rest();
+        let rest = self.rest;
         let Some(first) = rest.chars().next() else {
             return Ok(None);
         };
@@ -229,7 +201,7 @@ impl<'a> Lexer<'a> {
             return self.quoted().map(|text| Some(Token::Text(text)));
         }
         if first == '$' && second.is_some_and(|next| next == '"' || is_name(next)) {
-            self.at += 1;
+            self.rest.take_char();
             let name = if second == Some('"') {
                 self.quoted()?
             } else {
@@ -240,11 +212,8 @@ impl<'a> Lexer<'a> {
         if is_name(first) {
             return self.word().map(|word| Some(Token::Word(word)));
         }
-        match SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
-            Some(symbol) => {
-                self.at += symbol.len();
-                Ok(Some(Token::Symbol(symbol)))
-            }
+        match SYMBOLS.iter().find(|symbol| self.rest.eat(symbol)) {
+            Some(symbol) => Ok(Some(Token::Symbol(symbol))),
             None => Err(syntax_error(&first.to_string())),
         }
     }
@@ -252,13 +221,13 @@ impl<'a> Lexer<'a> {
 
 /// The tokens of a jsonpath, each with its position in the text.
 pub fn tokens(text: &str) -> SqlResult<Vec<(Token, Range<usize>)>> {
-    let mut lexer = Lexer { text, at: 0 };
+    let mut lexer = Lexer { text, rest: text };
     let mut tokens = Vec::new();
     loop {
         lexer.skip_blank()?;
-        let start = lexer.at;
+        let start = lexer.at();
         match lexer.token()? {
-            Some(token) => tokens.push((token, start..lexer.at)),
+            Some(token) => tokens.push((token, start..lexer.at())),
             None => return Ok(tokens),
         }
     }

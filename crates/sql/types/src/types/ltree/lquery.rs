@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::{MAX_LABELS, Scanner, Word, check_count, is_in_label, received, send, stored};
 use crate::interrupt::tick;
+use crate::scan::Scan;
 use crate::types::opaque::Codec;
 use crate::{SqlError, SqlResult};
 
@@ -78,7 +79,7 @@ impl<'a> Pattern<'a> {
 
 impl<'a> Item<'a> {
     fn read(scanner: &mut Scanner<'a>) -> SqlResult<Self> {
-        let is_negated = scanner.eat('!');
+        let is_negated = scanner.rest.eat("!");
         if is_negated && !scanner.rest.starts_with(is_in_label) {
             let is_empty =
                 scanner.rest.is_empty() || scanner.rest.starts_with(['.', '|', '{', '%', '@', '*']);
@@ -90,16 +91,16 @@ impl<'a> Item<'a> {
             });
         }
         let mut words = Vec::new();
-        let mut has_more = !scanner.eat('*');
+        let mut has_more = !scanner.rest.eat("*");
         while has_more {
             if words.len() == MAX_LABELS {
                 return Err(SqlError::over_limit("lquery level has too many variants")
                     .detail(format!("An item can have {MAX_LABELS} alternatives.")));
             }
             words.push(scanner.word()?);
-            has_more = scanner.eat('|');
+            has_more = scanner.rest.eat("|");
         }
-        let quantifier = scanner.eat('{').then(|| quantifier(scanner)).transpose()?;
+        let quantifier = scanner.rest.eat("{").then(|| quantifier(scanner)).transpose()?;
         Ok(Self {
             words,
             is_negated,
@@ -125,16 +126,16 @@ impl<'a> Item<'a> {
 /// What follows `{`.
 fn quantifier(scanner: &mut Scanner<'_>) -> SqlResult<(usize, usize)> {
     let least = limit(scanner, "Low", 0)?;
-    let most = match scanner.eat(',') {
+    let most = match scanner.rest.eat(",") {
         true => limit(scanner, "High", least.unwrap_or(0))?.or(Some(MAX_LABELS)),
         false => least,
     };
-    let most = most.filter(|_| scanner.eat('}'));
+    let most = most.filter(|_| scanner.rest.eat("}"));
     Ok((least.unwrap_or(0), most.ok_or_else(|| scanner.unexpected())?))
 }
 
 fn limit(scanner: &mut Scanner<'_>, which: &str, least: usize) -> SqlResult<Option<usize>> {
-    let digits = scanner.take_while(|c| c.is_ascii_digit());
+    let digits = scanner.rest.digits();
     let position = || scanner.position() - digits.len();
     match digits.parse() {
         _ if digits.is_empty() => Ok(None),

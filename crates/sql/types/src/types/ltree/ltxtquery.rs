@@ -2,6 +2,7 @@
 
 use super::{MAX_LABELS, Scanner, Word, is_in_label, received, send, stored};
 use crate::interrupt::tick;
+use crate::scan::Scan;
 use crate::stack::with_stack;
 use crate::types::opaque::Codec;
 use crate::types::text::is_space;
@@ -58,14 +59,14 @@ impl<'a> Query<'a> {
         let (mut query, mut pending) = (Self(Vec::new()), Vec::new());
         let mut wants_operand = true;
         loop {
-            scanner.take_while(is_space);
+            scanner.rest.take_while(is_space);
             if query.0.len() + pending.len() > 2 * MAX_LABELS {
                 return Err(SqlError::over_limit("ltxtquery is too large"));
             }
             if wants_operand {
-                if scanner.eat('!') {
+                if scanner.rest.eat("!") {
                     pending.push(Pending::Not);
-                } else if scanner.eat('(') {
+                } else if scanner.rest.eat("(") {
                     pending.push(Pending::Parenthesis);
                 } else {
                     query.0.push(Node::Word(operand(&mut scanner)?));
@@ -73,12 +74,12 @@ impl<'a> Query<'a> {
                 }
                 continue;
             }
-            let is_and = scanner.eat('&');
+            let is_and = scanner.rest.eat("&");
             query.finish(
                 &mut pending,
                 if is_and { Pending::And(0) } else { Pending::Or(0) },
             );
-            if is_and || scanner.eat('|') {
+            if is_and || scanner.rest.eat("|") {
                 pending.push(if is_and {
                     Pending::And(query.root())
                 } else {
@@ -91,7 +92,7 @@ impl<'a> Query<'a> {
                     ..=MAX_LABELS => Ok(query),
                     _ => Err(SqlError::over_limit("ltxtquery is too large")),
                 };
-            } else if !scanner.eat(')') || pending.pop().is_none() {
+            } else if !scanner.rest.eat(")") || pending.pop().is_none() {
                 return Err(SqlError::syntax("syntax error"));
             }
         }

@@ -2,6 +2,7 @@
 //! sign bit inverted.
 
 use super::Codec;
+use crate::scan::Scan;
 use crate::types::numeric::{self, out_of_range};
 use crate::types::text::{invalid, is_space};
 use crate::value::Numeric;
@@ -36,13 +37,11 @@ fn input(text: &str) -> SqlResult<i64> {
             .trim_start_matches(is_space)
     }
     let signed = after_symbol(text);
-    let body = after_symbol(signed.strip_prefix(['-', '(', '+']).unwrap_or(signed));
+    let mut rest = after_symbol(signed.strip_prefix(['-', '(', '+']).unwrap_or(signed));
     let is_digit = |c: char| c.is_ascii_digit() || c == ',';
-    let after_whole = body.trim_start_matches(is_digit);
-    let (whole, _) = body.split_at(body.len() - after_whole.len());
-    let after_point = after_whole.strip_prefix('.').unwrap_or(after_whole);
-    let rest = after_point.trim_start_matches(is_digit);
-    let (fraction, _) = after_point.split_at(after_point.len() - rest.len());
+    let whole = rest.take_while(is_digit);
+    rest.eat(".");
+    let fraction = rest.take_while(is_digit);
     if !rest.chars().all(|c| is_space(c) || ")-+$".contains(c)) {
         return Err(invalid("money", text));
     }

@@ -4,6 +4,7 @@ use super::query::{Connective, Lexeme, MAX_DISTANCE, Query};
 use super::{Cursor, weight_of};
 use crate::error::state;
 use crate::limits;
+use crate::scan::Scan;
 use crate::stack::with_stack;
 use crate::{SqlError, SqlResult};
 
@@ -88,13 +89,18 @@ impl Parser<'_, '_> {
 
     fn connective(&mut self) -> SqlResult<Option<Connective>> {
         self.cursor.has_more();
-        Ok(match self.cursor.take() {
+        Ok(match self.cursor.rest.take_char() {
             Some('&') => Some(Connective::And),
             Some('|') => Some(Connective::Or),
             Some('<') => {
-                let number = self.cursor.eat('-').then_some(1).or_else(|| self.cursor.number());
+                let number = self
+                    .cursor
+                    .rest
+                    .eat("-")
+                    .then_some(1)
+                    .or_else(|| self.cursor.number());
                 let number = number.map(distance).transpose()?;
-                let is_complete = self.cursor.eat('>') && !self.cursor.rest.is_empty();
+                let is_complete = self.cursor.rest.eat(">") && !self.cursor.rest.is_empty();
                 number.filter(|_| is_complete).map(Connective::FollowedBy)
             }
             _ => None,
@@ -111,34 +117,35 @@ impl Parser<'_, '_> {
         if !self.cursor.has_more() {
             return Err(self.cursor.error("no operand"));
         }
-        if self.cursor.eat('!') {
+        if self.cursor.rest.eat("!") {
             let Part { query, gaps } = with_stack(|| self.operand(depth + 1))?;
             let query = query.negated()?;
             return Ok(Part { query, gaps });
         }
-        if self.cursor.eat('(') {
+        if self.cursor.rest.eat("(") {
             let inner = with_stack(|| self.expression(0, depth + 1))?;
-            return match self.cursor.has_more() && self.cursor.eat(')') {
+            return match self.cursor.has_more() && self.cursor.rest.eat(")") {
                 true => Ok(inner),
                 false => Err(self.cursor.syntax_error()),
             };
         }
-        if self.cursor.peek() == Some(':') {
+        if self.cursor.rest.peek() == Some(':') {
             return Err(self.cursor.syntax_error());
         }
         let mut lexeme = Lexeme {
             text: self.cursor.lexeme(OPERATORS)?,
             ..Lexeme::default()
         };
-        if self.cursor.eat(':') {
+        if self.cursor.rest.eat(":") {
             while let Some(c) = self
                 .cursor
+                .rest
                 .peek()
                 .filter(|c| *c == '*' || weight_of(*c).is_some())
             {
                 lexeme.is_prefix |= c == '*';
                 lexeme.weights |= weight_of(c).map_or(0, |weight| 1 << weight);
-                self.cursor.take();
+                self.cursor.rest.take_char();
             }
         }
         let query = (self.normalize)(lexeme)?;

@@ -16,6 +16,7 @@ use super::{
     write_lexeme,
 };
 use crate::interrupt::tick;
+use crate::scan::Scan;
 use crate::types::opaque::Codec;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -165,10 +166,10 @@ fn input(text: &str) -> SqlResult<Vec<u8>> {
     let (mut cursor, mut builder) = (Cursor::new("tsvector", text), Builder::default());
     while cursor.has_more() {
         let positions = builder.positions(&cursor.lexeme("")?)?;
-        let mut has_position = cursor.eat(':');
+        let mut has_position = cursor.rest.eat(":");
         while has_position {
             positions.push(read_position(&mut cursor)?);
-            has_position = cursor.eat(',');
+            has_position = cursor.rest.eat(",");
         }
     }
     builder.encode()
@@ -180,13 +181,13 @@ fn read_position(cursor: &mut Cursor<'_>) -> SqlResult<Position> {
         return Err(cursor.error("wrong position info"));
     }
     let mut weight = 0;
-    while let Some(c) = cursor.peek().filter(|c| *c != ',' && !c.is_whitespace()) {
+    while let Some(c) = cursor.rest.peek().filter(|c| *c != ',' && !c.is_whitespace()) {
         match weight_of(if c == '*' { 'A' } else { c }) {
             Some(found) if weight == 0 => weight = found,
             _ if c.is_ascii_digit() => {}
             _ => return Err(cursor.syntax_error()),
         }
-        cursor.take();
+        cursor.rest.take_char();
     }
     Ok(Position::new(place, weight))
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::scanner::Scanner;
+use crate::scan::Scan;
 
 const USUAL_VERSION: &str = "1.0";
 
@@ -41,7 +42,7 @@ impl<'a> Declaration<'a> {
             },
         };
         scanner.spaces();
-        (next.is_none() && scanner.eat("?>")).then_some((declaration, scanner.0))
+        (next.is_none() && scanner.0.eat("?>")).then_some((declaration, scanner.0))
     }
 }
 

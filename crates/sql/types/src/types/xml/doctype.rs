@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::reader::MAX_ENTITY_DEPTH;
 use super::scanner::{Scanner, numbered_character};
+use crate::scan::Scan;
 
 /// The general entities of a document.
 #[derive(Default)]
@@ -29,9 +30,9 @@ impl Entities {
             is_incomplete: skip_external_id(&mut scanner)?,
             ..Self::default()
         };
-        if scanner.eat("[") {
+        if scanner.0.eat("[") {
             entities.declarations(&mut scanner, 0)?;
-            scanner.eat("]").then(|| scanner.spaces())?;
+            scanner.0.eat("]").then(|| scanner.spaces())?;
         }
         (scanner.0 == ">").then_some(entities)
     }
@@ -53,29 +54,29 @@ impl Entities {
     }
 
     fn declaration(&mut self, scanner: &mut Scanner<'_>, level: usize) -> Option<()> {
-        if scanner.eat("<!--") {
+        if scanner.0.eat("<!--") {
             scanner.until("--")?;
-            scanner.eat(">").then_some(())
-        } else if scanner.eat("<?") {
+            scanner.0.eat(">").then_some(())
+        } else if scanner.0.eat("<?") {
             scanner.until("?>").map(drop)
-        } else if scanner.eat("%") {
+        } else if scanner.0.eat("%") {
             self.is_incomplete = true;
             let name = scanner.name().filter(|_| level < MAX_ENTITY_DEPTH)?;
             let text = self.parameters.get_mut(name).map(std::mem::take);
             let mut inner = Scanner(text.as_deref().unwrap_or_default());
             self.declarations(&mut inner, level + 1)?;
-            (inner.0.is_empty() && scanner.eat(";")).then_some(())
-        } else if scanner.eat("<!ENTITY") {
+            (inner.0.is_empty() && scanner.0.eat(";")).then_some(())
+        } else if scanner.0.eat("<!ENTITY") {
             self.entity(scanner)
         } else {
             let keywords = ["<!ELEMENT", "<!ATTLIST", "<!NOTATION"];
-            keywords.into_iter().find(|keyword| scanner.eat(keyword))?;
+            keywords.into_iter().find(|keyword| scanner.0.eat(keyword))?;
             skip_to_end(scanner)
         }
     }
 
     fn entity(&mut self, scanner: &mut Scanner<'_>) -> Option<()> {
-        let is_parameter = scanner.spaces().then(|| scanner.eat("%"))?;
+        let is_parameter = scanner.spaces().then(|| scanner.0.eat("%"))?;
         scanner.spaces();
         let name = scanner.name()?;
         scanner.spaces();
@@ -84,7 +85,7 @@ impl Entities {
             false => {
                 let literal = scanner.quoted()?;
                 scanner.spaces();
-                replacement_text(literal).filter(|_| scanner.eat(">"))?
+                replacement_text(literal).filter(|_| scanner.0.eat(">"))?
             }
         };
         if is_parameter {
@@ -103,7 +104,7 @@ fn skip_external_id(scanner: &mut Scanner<'_>) -> Option<bool> {
     let forms = [("SYSTEM", 1), ("PUBLIC", 2)];
     let literals = forms
         .into_iter()
-        .find(|(word, _)| scanner.eat(word))
+        .find(|(word, _)| scanner.0.eat(word))
         .map_or(0, |(_, count)| count);
     for _ in 0..literals {
         scanner.spaces().then(|| scanner.quoted())??;
@@ -114,8 +115,8 @@ fn skip_external_id(scanner: &mut Scanner<'_>) -> Option<bool> {
 
 fn skip_to_end(scanner: &mut Scanner<'_>) -> Option<()> {
     loop {
-        scanner.take_while(|c| !matches!(c, '"' | '\'' | '<' | '>'));
-        if scanner.eat(">") {
+        scanner.0.take_while(|c| !matches!(c, '"' | '\'' | '<' | '>'));
+        if scanner.0.eat(">") {
             return Some(());
         }
         scanner.quoted()?;
@@ -127,11 +128,11 @@ fn replacement_text(literal: &str) -> Option<String> {
     let (mut scanner, mut text) = (Scanner(literal), String::new());
     while let Some(before) = scanner.until("&") {
         text.push_str(before);
-        if scanner.eat("#") {
+        if scanner.0.eat("#") {
             text.push(numbered_character(scanner.until(";")?)?);
         } else {
             let name = scanner.name()?;
-            scanner.eat(";").then(|| text.extend(["&", name, ";"]))?;
+            scanner.0.eat(";").then(|| text.extend(["&", name, ";"]))?;
         }
     }
     Some(text + scanner.0)

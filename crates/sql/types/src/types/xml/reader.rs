@@ -12,6 +12,7 @@ use super::doctype::Entities;
 use super::scanner::{Scanner, is_character, is_space, numbered_character};
 use super::{Declaration, Form};
 use crate::interrupt::{Pace, spend};
+use crate::scan::Scan;
 use crate::stack::with_stack;
 use crate::{SqlError, SqlResult};
 
@@ -189,12 +190,12 @@ impl Reader<'_> {
     fn attribute_value(&mut self, written: &str, level: usize, value: &mut String) -> SqlResult<()> {
         let mut scanner = Scanner(written);
         loop {
-            let plain = scanner.take_while(|c| !matches!(c, '&' | '<'));
+            let plain = scanner.0.take_while(|c| !matches!(c, '&' | '<'));
             value.extend(plain.chars().paced().map(|c| if is_space(c) { ' ' } else { c }));
             if scanner.0.is_empty() {
                 return Ok(());
             }
-            let name = scanner.eat("&").then(|| scanner.until(";")).flatten();
+            let name = scanner.0.eat("&").then(|| scanner.until(";")).flatten();
             let name = name.ok_or_else(|| self.error("an attribute has an unescaped < or &"))?;
             match self.resolve(name, level)? {
                 Referent::Character(c) => value.push(c),

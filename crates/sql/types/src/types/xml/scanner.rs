@@ -1,7 +1,8 @@
 //! Reads what is within a piece of markup: names, quoted values and attributes.
 
 use super::names;
-use crate::interrupt::{Pace, tick};
+use crate::interrupt::tick;
+use crate::scan::Scan;
 
 /// Whether XML counts a character as white space.
 pub fn is_space(c: char) -> bool {
@@ -28,18 +29,6 @@ pub(super) fn numbered_character(number: &str) -> Option<char> {
 pub(super) struct Scanner<'a>(pub(super) &'a str);
 
 impl<'a> Scanner<'a> {
-    pub(super) fn eat(&mut self, symbol: &str) -> bool {
-        self.0.strip_prefix(symbol).map(|rest| self.0 = rest).is_some()
-    }
-
-    pub(super) fn take_while(&mut self, is_wanted: fn(char) -> bool) -> &'a str {
-        tick(8);
-        let end = self.0.char_indices().paced().find(|(_, c)| !is_wanted(*c));
-        let taken;
-        (taken, self.0) = self.0.split_at(end.map_or(self.0.len(), |(at, _)| at));
-        taken
-    }
-
     /// Takes the text before a symbol, and the symbol.
     pub(super) fn until(&mut self, symbol: &str) -> Option<&'a str> {
         let taken;
@@ -50,17 +39,17 @@ impl<'a> Scanner<'a> {
 
     /// Skips white space, and tells whether there was any.
     pub(super) fn spaces(&mut self) -> bool {
-        !self.take_while(is_space).is_empty()
+        !self.0.take_while(is_space).is_empty()
     }
 
     pub(super) fn name(&mut self) -> Option<&'a str> {
         self.0
             .starts_with(names::is_start)
-            .then(|| self.take_while(names::is_part))
+            .then(|| self.0.take_while(names::is_part))
     }
 
     pub(super) fn quoted(&mut self) -> Option<&'a str> {
-        let quote = ["\"", "'"].into_iter().find(|quote| self.eat(quote))?;
+        let quote = ["\"", "'"].into_iter().find(|quote| self.0.eat(quote))?;
         self.until(quote)
     }
 
@@ -69,7 +58,7 @@ impl<'a> Scanner<'a> {
         let mut ahead = Self(self.0);
         let name = ahead.spaces().then(|| ahead.name())??;
         ahead.spaces();
-        ahead.eat("=").then(|| ahead.spaces())?;
+        ahead.0.eat("=").then(|| ahead.spaces())?;
         let value = ahead.quoted()?;
         *self = ahead;
         Some((name, value))

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::args::texts;
+use super::sql::require_key;
 use crate::args::{any, array, boolean};
-use meridian_sql_types::interrupt::{Pace, tick};
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::array::pairs;
 use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
@@ -289,59 +289,39 @@ pub fn build_jsonb_object(context: &Context, args: &[Datum]) -> SqlResult<Datum>
     datum(object(pairs))
 }
 
-/// The keys and values that arrays of texts describe: one with both in turn, one with pairs, or one
-/// of each.
-fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<(&str, Option<&str>)>> {
+/// The keys and values, in turn, that arrays of texts describe: one with both in turn, one with
+/// pairs, or one of each.
+fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<Datum>> {
     let wrong = |message| Err(SqlError::array_subscript(message));
     let lengths = |index| {
         let dimensions = &array(args, index)?.dimensions;
         Ok(dimensions.iter().map(|(_, length)| *length).collect::<Vec<_>>())
     };
-    let pairs: Vec<_> = if args.len() > 1 {
-        let (keys, values) = (texts(args, 0)?, texts(args, 1)?);
+    let parts: Vec<_> = if args.len() > 1 {
+        let (keys, values) = (&array(args, 0)?.values, &array(args, 1)?.values);
         match (lengths(0)?.as_slice(), lengths(1)?.as_slice()) {
             (a, b) if a.len() > 1 || a.len() != b.len() => return wrong("wrong number of array subscripts"),
             (a, b) if a != b => return wrong("mismatched array dimensions"),
-            _ => keys.into_iter().zip(values).collect(),
+            _ => keys
+                .iter()
+                .zip(values)
+                .flat_map(<[_; 2]>::from)
+                .cloned()
+                .collect(),
         }
     } else {
-        let pairs = pairs(array(args, 0)?)?.iter();
-        pairs
-            .map(|[key, value]| (key.as_text(), value.as_text()))
-            .collect()
+        pairs(array(args, 0)?)?.as_flattened().to_vec()
     };
-    let no_key = || SqlError::null_value("null value not allowed for object key");
-    let pairs = pairs.into_iter();
-    pairs
-        .map(|(key, value)| Ok((key.ok_or_else(no_key)?, value)))
-        .collect()
+    parts.iter().step_by(2).try_for_each(require_key)?;
+    Ok(parts)
 }
 
 /// json_object
-pub fn object_of_texts(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let mut out = String::from("{");
-    for (at, (key, value)) in pairs_of_texts(args)?.into_iter().paced().enumerate() {
-        if at > 0 {
-            out.push_str(", ");
-        }
-        write_string(key, &mut out);
-        out.push_str(" : ");
-        match value {
-            Some(text) => write_string(text, &mut out),
-            None => out.push_str("null"),
-        }
-    }
-    out.push('}');
-    Ok(Datum::Json(out.into()))
+pub fn object_of_texts(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    build_object(context, &pairs_of_texts(args)?)
 }
 
 /// jsonb_object
-pub fn jsonb_object_of_texts(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let pair = |(key, value): (&str, Option<&str>)| {
-        let value = value.map_or(Json::Null, |text| Json::String(text.into()));
-        (key.into(), value)
-    };
-    datum(object(
-        pairs_of_texts(args)?.into_iter().paced().map(pair).collect(),
-    ))
+pub fn jsonb_object_of_texts(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    build_jsonb_object(context, &pairs_of_texts(args)?)
 }

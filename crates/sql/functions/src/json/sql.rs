@@ -106,7 +106,7 @@ impl Accumulator for Restricted {
     }
 }
 
-fn require_key(key: &Datum) -> SqlResult<()> {
+pub(super) fn require_key(key: &Datum) -> SqlResult<()> {
     match key {
         Datum::Null => Err(SqlError::null_value("null value not allowed for object key")),
         _ => Ok(()),

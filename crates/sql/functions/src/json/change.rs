@@ -343,15 +343,20 @@ pub fn concatenate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
 }
 
-fn stripped(value: &Json) -> Json {
+fn stripped(value: &Json, in_arrays: bool) -> Json {
     tick(16);
     match value {
-        Json::Array(values) => Json::Array(values.iter().map(stripped).collect()),
+        Json::Array(values) => {
+            let rest = values.iter().filter(|value| !in_arrays || **value != Json::Null);
+            let mut copy = Vec::with_capacity(rest.clone().count());
+            copy.extend(rest.map(|value| stripped(value, in_arrays)));
+            Json::Array(copy)
+        }
         Json::Object(pairs) => {
             let rest = pairs.iter().filter(|(_, value)| *value != Json::Null);
             // Collecting would give each small object room for four pairs.
             let mut copy = Vec::with_capacity(rest.clone().count());
-            copy.extend(rest.map(|(key, value)| (key.clone(), stripped(value))));
+            copy.extend(rest.map(|(key, value)| (key.clone(), stripped(value, in_arrays))));
             Json::Object(copy)
         }
         other => other.clone(),
@@ -360,5 +365,5 @@ fn stripped(value: &Json) -> Json {
 
 /// jsonb_strip_nulls
 pub fn strip_nulls(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    datum(stripped(jsonb(args, 0)?))
+    datum(stripped(jsonb(args, 0)?, args.len() > 1 && boolean(args, 1)?))
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::args::{json, steps};
 use super::array_index;
 use crate::Rows;
-use crate::args::{any, int, text};
+use crate::args::{any, boolean, int, text};
 use crate::strings::size;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::json::reader::{Event, Reader};
@@ -171,8 +171,11 @@ pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// json_strip_nulls
 pub fn strip_nulls(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut reader = Reader::new(json(args, 0)?);
-    let mut out = String::new();
+    let (mut out, in_arrays) = (String::new(), args.len() > 1 && boolean(args, 1)?);
     while let Some(event) = reader.read()? {
+        if in_arrays && event == Event::Null && reader.depth() > 0 {
+            continue;
+        }
         if !matches!(event, Event::Key(_)) {
             event.write(&mut out);
         } else if let Some(value) = reader.read()?.filter(|value| *value != Event::Null) {

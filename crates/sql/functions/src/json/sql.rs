@@ -9,7 +9,7 @@ use meridian_sql_types::types::json::{datum, write_string};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use super::args::{json, jsonb};
+use super::args::json;
 use super::build::{self, key_of};
 use super::{change, collect, path, plain};
 use crate::args::{any, boolean, text};
@@ -18,13 +18,18 @@ use crate::{Accumulator, Aggregate, Function};
 const DUPLICATE_KEY: &str = "22030";
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::new("json_strip_nulls", &[Oid::JSON, Oid::BOOL], Oid::JSON, strip_json)
-        .named(&["target", "strip_in_arrays"], &[]),
+    Function::new(
+        "json_strip_nulls",
+        &[Oid::JSON, Oid::BOOL],
+        Oid::JSON,
+        plain::strip_nulls,
+    )
+    .named(&["target", "strip_in_arrays"], &[]),
     Function::new(
         "jsonb_strip_nulls",
         &[Oid::JSONB, Oid::BOOL],
         Oid::JSONB,
-        strip_jsonb,
+        change::strip_nulls,
     )
     .named(&["target", "strip_in_arrays"], &[]),
 ];
@@ -217,42 +222,4 @@ pub fn items(context: &Context, [document, path, variables]: [&Datum; 3]) -> Sql
 pub fn exists(context: &Context, [document, path, variables]: [&Datum; 3]) -> SqlResult<bool> {
     let args = [document.clone(), path.clone(), variables.clone()];
     Ok(path::exists::<true>(context, &args)?.as_bool() == Some(true))
-}
-
-fn strip_json(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let stripped = [plain::strip_nulls(context, args)?];
-    if !boolean(args, 1)? {
-        return any(&stripped, 0).cloned();
-    }
-    let (mut reader, mut out, mut depth) = (Reader::new(json(&stripped, 0)?), String::new(), 0_usize);
-    while let Some(event) = reader.read()? {
-        match event {
-            Event::ObjectStart | Event::ArrayStart => depth += 1,
-            Event::ObjectEnd | Event::ArrayEnd => depth -= 1,
-            Event::Null if depth > 0 => continue,
-            _ => {}
-        }
-        event.write(&mut out);
-    }
-    Ok(Datum::Json(out.into()))
-}
-
-fn strip_jsonb(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    fn stripped(value: &Json) -> Json {
-        meridian_sql_types::interrupt::tick(16);
-        match value {
-            Json::Array(all) => {
-                Json::Array(all.iter().filter(|it| **it != Json::Null).map(stripped).collect())
-            }
-            Json::Object(all) => {
-                let kept = all.iter().filter(|(_, it)| *it != Json::Null);
-                Json::Object(kept.map(|(key, it)| (key.clone(), stripped(it))).collect())
-            }
-            other => other.clone(),
-        }
-    }
-    match boolean(args, 1)? {
-        true => datum(stripped(jsonb(args, 0)?)),
-        false => change::strip_nulls(context, args),
-    }
 }

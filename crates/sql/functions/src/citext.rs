@@ -1,34 +1,17 @@
 //! The extension `citext`. Its pattern matching is that of `text`, told to ignore case.
 
-use std::sync::LazyLock;
-
 use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::types::opaque::citext::{as_text, sort_key};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use super::args::{any, int, opaque, text};
 use super::compare::{comparison_function, order};
 use super::hashes::{extended_hash, hash};
-use super::{Call, Function, Operator, Rows, SetFunction};
+use super::{Function, Operator, Rows, SetFunction, like, regex, strings};
 
 const C: Oid = Oid::CITEXT;
 const T: Oid = Oid::TEXT;
 const TEXTS: Oid = Oid(1009);
-
-fn missing() -> SqlError {
-    SqlError::internal("a function for text is missing")
-}
-
-/// Calls the function for `text` with this name and these types.
-macro_rules! plain {
-    ($name:literal, $types:expr, $context:expr, $args:expr) => {{
-        static FOUND: LazyLock<Option<Call>> = LazyLock::new(|| {
-            let found = super::all().find(|found| found.name == $name && found.args == $types);
-            found.map(|found| found.call)
-        });
-        FOUND.ok_or_else(missing)?($context, $args)
-    }};
-}
 
 fn texts(args: &[Datum]) -> Vec<Datum> {
     args.iter()
@@ -57,25 +40,21 @@ fn with_pattern(args: &[Datum]) -> SqlResult<Vec<Datum>> {
 }
 
 fn regexp_match(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    plain!("regexp_match", [T; 3], context, &with_flags(args, 2))
+    regex::regexp_match::<false>(context, &with_flags(args, 2))
 }
 
 fn regexp_replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    plain!("regexp_replace", [T; 4], context, &with_flags(args, 3))
+    regex::regexp_replace::<false>(context, &with_flags(args, 3))
 }
 
 fn regexp_split(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    plain!("regexp_split_to_array", [T; 3], context, &with_flags(args, 2))
-}
-
-fn lower(context: &Context, value: &Datum) -> SqlResult<Datum> {
-    plain!("lower", [T], context, std::slice::from_ref(value))
+    regex::split_to_array::<false>(context, &with_flags(args, 2))
 }
 
 fn strpos(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let args = texts(args);
-    let lowered: SqlResult<Vec<Datum>> = args.iter().map(|arg| lower(context, arg)).collect();
-    plain!("strpos", [T; 2], context, &lowered?)
+    let lowered = [text(&args, 0)?, text(&args, 1)?].map(|arg| Datum::text(strings::lower(arg)));
+    strings::position(context, &lowered)
 }
 
 fn replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -95,10 +74,13 @@ fn split_part(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 fn translate(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let [value, from, to] = <[Datum; 3]>::try_from(texts(args)).map_err(|_| missing())?;
-    let once = |args: [Datum; 3]| plain!("translate", [T; 3], context, &args);
-    let value = once([value, lower(context, &from)?, to.clone()])?;
-    once([value, plain!("upper", [T], context, &[from])?, to])
+    let args = texts(args);
+    let (from, to) = (text(&args, 1)?, any(&args, 2)?);
+    let once = |value, from: String| strings::translate(context, &[value, Datum::text(from), to.clone()]);
+    once(
+        once(any(&args, 0)?.clone(), strings::lower(from))?,
+        strings::upper(from),
+    )
 }
 
 pub const FUNCTIONS: &[Function] = &[
@@ -149,17 +131,12 @@ pub const SUPPORT: &[Function] = &[
     }),
 ];
 
-fn plain_set(name: &str, context: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let found = super::sets().find(|found| found.name == name && found.args == [T; 3]);
-    (found.ok_or_else(missing)?.call)(context, &with_flags(args, 2))
-}
-
 fn regexp_matches(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    plain_set("regexp_matches", context, args)
+    regex::regexp_matches::<false>(context, &with_flags(args, 2))
 }
 
 fn split_to_table(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    plain_set("regexp_split_to_table", context, args)
+    regex::split_to_table::<false>(context, &with_flags(args, 2))
 }
 
 pub const SETS: &[SetFunction] = &[
@@ -169,28 +146,32 @@ pub const SETS: &[SetFunction] = &[
     SetFunction::new("regexp_split_to_table", &[C, C, T], &[("", T)], split_to_table),
 ];
 
+fn is_like(_: &Context, args: &[Datum]) -> SqlResult<bool> {
+    like::ilike(&texts(args))
+}
+
+fn is_match(context: &Context, args: &[Datum]) -> SqlResult<bool> {
+    regex::matches::<false>(context, &texts(args), true)
+}
+
 macro_rules! operators {
-    ($($symbol:literal $plain:literal,)*) => {
-        &[$(operators!($symbol, C, $plain), operators!($symbol, T, $plain),)*]
+    ($($symbol:literal $test:ident $expected:literal,)*) => {
+        &[$(operators!($symbol, C, $test, $expected), operators!($symbol, T, $test, $expected),)*]
     };
-    ($symbol:literal, $right:ident, $plain:literal) => {
+    ($symbol:literal, $right:ident, $test:ident, $expected:literal) => {
         Operator::binary($symbol, C, $right, Oid::BOOL, |context, args| {
-            static FOUND: LazyLock<Option<Call>> = LazyLock::new(|| {
-                let found = super::operators().find(|found| found.symbol == $plain && found.left == Some(T));
-                found.map(|found| found.call)
-            });
-            FOUND.ok_or_else(missing)?(context, &texts(args))
+            Ok(Datum::Bool($test(context, args)? == $expected))
         })
     };
 }
 
 pub const OPERATORS: &[Operator] = operators! {
-    "~~" "~~*",
-    "~~*" "~~*",
-    "!~~" "!~~*",
-    "!~~*" "!~~*",
-    "~" "~*",
-    "~*" "~*",
-    "!~" "!~*",
-    "!~*" "!~*",
+    "~~" is_like true,
+    "~~*" is_like true,
+    "!~~" is_like false,
+    "!~~*" is_like false,
+    "~" is_match true,
+    "~*" is_match true,
+    "!~" is_match false,
+    "!~*" is_match false,
 };

@@ -146,7 +146,7 @@ fn like(args: &[Datum]) -> SqlResult<bool> {
     matches(text(args, 0)?, text(args, 1)?, escape(args)?)
 }
 
-fn ilike(args: &[Datum]) -> SqlResult<bool> {
+pub(crate) fn ilike(args: &[Datum]) -> SqlResult<bool> {
     let fold = super::strings::lower;
     matches(&fold(text(args, 0)?), &fold(text(args, 1)?), escape(args)?)
 }

@@ -71,7 +71,11 @@ fn start(args: &[Datum], index: usize) -> SqlResult<usize> {
     Ok(offset_of(value, start - 1))
 }
 
-fn matches<const ASCII: bool>(context: &Context, args: &[Datum], ignores_case: bool) -> SqlResult<bool> {
+pub(crate) fn matches<const ASCII: bool>(
+    context: &Context,
+    args: &[Datum],
+    ignores_case: bool,
+) -> SqlResult<bool> {
     let options = Options {
         ignores_case,
         ..Options::new(ASCII)
@@ -93,7 +97,7 @@ fn captured(text: &str, found: Found) -> Datum {
     Datum::array(Oid::TEXT, parts.collect())
 }
 
-fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = text(args, 0)?;
     let regex = pattern::<ASCII>(args, 2, "regexp_match")?;
     Ok(regex
@@ -101,7 +105,7 @@ fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResu
         .map_or(Datum::Null, |found| captured(value, found)))
 }
 
-fn regexp_matches<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
+pub(crate) fn regexp_matches<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let value = text(args, 0)?.to_owned();
     let options = options::<ASCII>(args, 2, None)?;
     let regex = cached(text(args, 1)?, options, Purpose::Find)?;
@@ -193,7 +197,7 @@ fn replace(
     Ok(Datum::text(result))
 }
 
-fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     // The fourth argument is the options or the start.
     if matches!(args.get(3), None | Some(Datum::Text(_))) {
         let flags = args.get(3).and_then(Datum::as_text).unwrap_or_default();
@@ -346,12 +350,12 @@ pub(crate) const fn functions<const ASCII: bool>() -> [Function; 27] {
     ]
 }
 
-fn split_to_array<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn split_to_array<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let parts = split::<ASCII>(context, args, "regexp_split_to_array")?;
     Ok(Datum::array(T, parts))
 }
 
-fn split_to_table<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
+pub(crate) fn split_to_table<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let parts = split::<ASCII>(context, args, "regexp_split_to_table")?;
     Ok(Box::new(parts.into_iter().map(|part| Ok(vec![part]))))
 }

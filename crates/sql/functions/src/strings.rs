@@ -132,7 +132,7 @@ fn joined(parts: &[&str]) -> SqlResult<Datum> {
 }
 
 /// The position of the first occurrence, from 1; 0 if there is none.
-fn position(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn position(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (text, wanted) = (text(args, 0)?, text(args, 1)?);
     let position = text.find(wanted).map_or(0, |offset| {
         text.get(..offset).unwrap_or_default().chars().count() + 1
@@ -272,7 +272,7 @@ fn split_part(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::text(part.unwrap_or_default()))
 }
 
-fn translate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn translate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (from, to) = (text(args, 1)?, text(args, 2)?);
     let mut replacements = HashMap::new();
     let mut new = to.chars();

@@ -1,16 +1,17 @@
 //! The arithmetic of `money` and of `pg_lsn`.
 
 use meridian_sql_types::types::numeric::{out_of_range, round};
+use meridian_sql_types::types::opaque::lsn::lsn;
 use meridian_sql_types::types::opaque::money;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use num_traits::ToPrimitive;
 
-use crate::aggregates::strict;
+use crate::aggregates::{fold, strict};
 use crate::args::{any, float, numeric, opaque};
 use crate::arithmetic::{product, quotient, ratio};
 use crate::numeric::{add, from_int, subtract};
-use crate::{Accumulator, Aggregate, Function, Operator};
+use crate::{Aggregate, Function, Operator};
 
 fn cents(args: &[Datum], index: usize) -> SqlResult<i64> {
     opaque(args, index).map(money::cents)
@@ -18,6 +19,10 @@ fn cents(args: &[Datum], index: usize) -> SqlResult<i64> {
 
 fn amount(cents: Option<i64>) -> SqlResult<Datum> {
     cents.map(money::datum).ok_or_else(|| out_of_range("money"))
+}
+
+fn sum(args: &[Datum]) -> SqlResult<Datum> {
+    amount(cents(args, 0)?.checked_add(cents(args, 1)?))
 }
 
 /// The amount at one position times the number at the other.
@@ -92,21 +97,6 @@ fn cash_words(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::text(text))
 }
 
-#[derive(Default)]
-struct Sum(Option<i64>);
-
-impl Accumulator for Sum {
-    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
-        let sum = self.0.unwrap_or_default().checked_add(cents(args, 0)?);
-        self.0 = Some(sum.ok_or_else(|| out_of_range("money"))?);
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        Ok(self.0.map_or(Datum::Null, money::datum))
-    }
-}
-
 fn position(args: &[Datum], index: usize) -> SqlResult<Numeric> {
     Ok(from_int(u64::from_be_bytes(
         opaque(args, index)?.try_into().unwrap_or_default(),
@@ -120,7 +110,7 @@ fn to_lsn(number: &Numeric) -> SqlResult<Datum> {
     };
     let position = round(number, 0).to_u64();
     let position = position.ok_or_else(|| SqlError::invalid_value("pg_lsn out of range"))?;
-    Ok(Datum::Opaque(Oid::PG_LSN, position.to_be_bytes().into()))
+    Ok(lsn(position))
 }
 
 fn lsn_difference(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -140,9 +130,7 @@ macro_rules! scaling {
 pub(super) const SCALING: &[Operator] = scaling!(INT2 INT4 INT8 FLOAT4 FLOAT8);
 
 pub(super) const OPERATORS: &[Operator] = &[
-    Operator::binary("+", Oid::MONEY, Oid::MONEY, Oid::MONEY, |_, args| {
-        amount(cents(args, 0)?.checked_add(cents(args, 1)?))
-    }),
+    Operator::binary("+", Oid::MONEY, Oid::MONEY, Oid::MONEY, |_, args| sum(args)),
     Operator::binary("-", Oid::MONEY, Oid::MONEY, Oid::MONEY, |_, args| {
         amount(cents(args, 0)?.checked_sub(cents(args, 1)?))
     }),
@@ -170,6 +158,4 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("pg_wal_lsn_diff", &[Oid::PG_LSN; 2], Oid::NUMERIC, lsn_difference),
 ];
 
-pub(super) const AGGREGATES: &[Aggregate] = &[strict("sum", &[Oid::MONEY], Oid::MONEY, |_| {
-    Box::<Sum>::default()
-})];
+pub(super) const AGGREGATES: &[Aggregate] = &[strict("sum", &[Oid::MONEY], Oid::MONEY, |_| fold(sum))];

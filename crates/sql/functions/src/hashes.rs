@@ -6,6 +6,7 @@
 mod partitions;
 mod types;
 
+pub(crate) use self::partitions::hstore_layout;
 pub use self::partitions::{as_hashed, partition_hash};
 pub(crate) use self::types::FUNCTIONS as OF_TYPES;
 use meridian_sql_types::interrupt::Pace;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use crate::args::{any, array, int, opaque, text, texts_of};
 use crate::compare::comparison_function;
-use crate::hashes::{extended_hash, hash};
+use crate::hashes::{extended_hash, hash, hstore_layout};
 use crate::{Call, Function, Operator, Rows, SetFunction};
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::hstore::{self, Pair, datum, key_of};
@@ -200,50 +200,21 @@ fn rows(args: &[Datum], row: fn(Pair<'_>) -> Vec<Datum>) -> SqlResult<Rows> {
     ))
 }
 
-/// PostgreSQL orders and hashes an hstore by its layout: all keys and values in one string, and for
-/// each where it ends and whether it is NULL.
-type Layout = (Vec<u8>, Vec<(u32, bool)>);
-
-fn layout(args: &[Datum], index: usize) -> SqlResult<Layout> {
-    let mut string = Vec::new();
-    let mut ends = Vec::new();
+/// PostgreSQL orders an hstore by its layout: all keys and values in one string, and for each where
+/// it ends and whether it is NULL.
+fn sort_key(args: &[Datum], index: usize) -> SqlResult<Vec<u8>> {
+    let (mut string, mut ends, mut count) = (Vec::new(), Vec::new(), 0_u32);
     for part in pairs(args, index)?.flat_map(|(key, value)| [Some(key), value]) {
         string.extend(part.unwrap_or_default().as_bytes());
-        ends.push((string.len() as u32, part.is_none()));
+        ends.extend((string.len() as u32).to_be_bytes());
+        ends.push(part.is_none().into());
+        count += 1;
     }
-    Ok((string, ends))
-}
-
-fn sort_key(args: &[Datum], index: usize) -> SqlResult<Vec<u8>> {
-    let (mut key, ends) = layout(args, index)?;
-    key.push(0);
-    key.extend((ends.len() as u32).to_be_bytes());
-    for (end, is_null) in ends {
-        key.extend(end.to_be_bytes());
-        key.push(is_null.into());
-    }
-    Ok(key)
+    Ok([&string[..], &[0], &count.to_be_bytes(), &ends].concat())
 }
 
 pub(crate) fn order(args: &[Datum]) -> SqlResult<Ordering> {
     Ok(sort_key(args, 0)?.cmp(&sort_key(args, 1)?))
-}
-
-/// The bytes of the first argument in the memory of a little-endian PostgreSQL.
-fn image(args: &[Datum]) -> SqlResult<Vec<u8>> {
-    let (string, ends) = layout(args, 0)?;
-    let mut words = vec![(ends.len() / 2) as u32];
-    words.extend(
-        ends.into_iter()
-            .map(|(end, is_null)| end | u32::from(is_null) << 30),
-    );
-    // The highest bit marks the number of pairs and the first key.
-    words.iter_mut().take(2).for_each(|word| *word |= 1 << 31);
-    Ok(words
-        .into_iter()
-        .flat_map(u32::to_le_bytes)
-        .chain(string)
-        .collect())
 }
 
 /// Bytes that sort as `#<#` orders the values.
@@ -321,13 +292,13 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         Ok(Datum::Int4(order(args)? as i32))
     }),
     Function::new("hstore_hash", &[HSTORE], Oid::INT4, |_, args| {
-        Ok(hash(&image(args)?))
+        Ok(hash(&hstore_layout(opaque(args, 0)?)))
     }),
     Function::new(
         "hstore_hash_extended",
         &[HSTORE, Oid::INT8],
         Oid::INT8,
-        |_, args| Ok(extended_hash(&image(args)?, int(args, 1)?)),
+        |_, args| Ok(extended_hash(&hstore_layout(opaque(args, 0)?), int(args, 1)?)),
     ),
     Function::new("hstore_send", &[HSTORE], Oid::BYTEA, |_, args| {
         Ok(Datum::Bytea(opaque(args, 0)?.to_vec().into()))

@@ -38,7 +38,7 @@ pub fn as_hashed(value: &mut Datum) {
 }
 
 /// An `hstore` as PostgreSQL stores it: the number of pairs, where each text ends, and the texts.
-fn hstore_layout(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn hstore_layout(bytes: &[u8]) -> Vec<u8> {
     const MARK: u32 = 1 << 31;
     const IS_NULL: u32 = 1 << 30;
     let (mut words, mut texts) = (vec![0], Vec::new());
@@ -73,17 +73,17 @@ pub(super) fn of_value(value: &Datum, seed: u64) -> u64 {
             let days = i64::from(span.months) * 30 + i64::from(span.days);
             of_integer(days.wrapping_mul(MICROS_PER_DAY).wrapping_add(span.micros), seed)
         }
-        Datum::Oid(oid) => of_bytes(&oid.0.to_le_bytes(), seed),
+        Datum::Oid(oid) => extended(&oid.0.to_le_bytes(), seed),
         Datum::Float4(number) => of_float((*number).into(), seed),
         Datum::Float8(number) => of_float(*number, seed),
         Datum::Numeric(Numeric::Finite(number)) => of_numeric(number, seed),
         Datum::Numeric(_) => seed,
-        Datum::Text(text) | Datum::Json(text) => of_bytes(text.as_bytes(), seed),
-        Datum::Bytea(bytes) => of_bytes(bytes, seed),
-        Datum::Uuid(bytes) => of_bytes(bytes, seed),
+        Datum::Text(text) | Datum::Json(text) => extended(text.as_bytes(), seed),
+        Datum::Bytea(bytes) => extended(bytes, seed),
+        Datum::Uuid(bytes) => extended(bytes, seed),
         Datum::Inet(value) => {
             let family = if value.address.is_ipv4() { 2 } else { 3 };
-            of_bytes(&[vec![family, value.bits], inet::octets(*value)].concat(), seed)
+            extended(&[vec![family, value.bits], inet::octets(*value)].concat(), seed)
         }
         Datum::Jsonb(json) => of_jsonb(json, seed),
         // PostgreSQL hashes the OID of the label, which no dump keeps.
@@ -101,7 +101,7 @@ pub(super) fn of_value(value: &Datum, seed: u64) -> u64 {
             of_integer(bytes.first_chunk().copied().map_or(0, i64::from_be_bytes), seed)
         }
         Datum::Opaque(Oid::LTREE, path) => crate::ltree::hash(path, seed),
-        Datum::Opaque(ty, bytes) => of_bytes(&sort_key(*ty, bytes), seed),
+        Datum::Opaque(ty, bytes) => extended(&sort_key(*ty, bytes), seed),
     }
 }
 
@@ -141,13 +141,13 @@ fn of_jsonb(json: &Json, seed: u64) -> u64 {
 /// Continues a hash with the keys and scalars of a value.
 fn with_json(hash: u64, json: &Json, seed: u64) -> u64 {
     let member = |hash, (key, value): &(Arc<str>, Json)| {
-        with_json(rotated(hash) ^ of_bytes(key.as_bytes(), seed), value, seed)
+        with_json(rotated(hash) ^ extended(key.as_bytes(), seed), value, seed)
     };
     match json {
         Json::Null => rotated(hash) ^ seed.wrapping_add(1),
         Json::Bool(value) => rotated(hash) ^ of_integer((*value).into(), seed),
         Json::Number(number) => rotated(hash) ^ of_numeric(number, seed),
-        Json::String(text) => rotated(hash) ^ of_bytes(text.as_bytes(), seed),
+        Json::String(text) => rotated(hash) ^ extended(text.as_bytes(), seed),
         Json::Array(all) => with_stack(|| {
             all.iter()
                 .fold(hash ^ JSON_ARRAY, |hash, json| with_json(hash, json, seed))
@@ -156,13 +156,9 @@ fn with_json(hash: u64, json: &Json, seed: u64) -> u64 {
     }
 }
 
-fn of_bytes(bytes: &[u8], seed: u64) -> u64 {
-    extended(bytes, seed)
-}
-
 fn of_integer(number: i64, seed: u64) -> u64 {
     let (low, high) = (number as u32, (number >> 32) as u32);
-    of_bytes(
+    extended(
         &(low ^ if number >= 0 { high } else { !high }).to_le_bytes(),
         seed,
     )
@@ -171,8 +167,8 @@ fn of_integer(number: i64, seed: u64) -> u64 {
 fn of_float(number: f64, seed: u64) -> u64 {
     match number {
         0.0 => seed,
-        _ if number.is_nan() => of_bytes(&f64::NAN.to_le_bytes(), seed),
-        _ => of_bytes(&number.to_le_bytes(), seed),
+        _ if number.is_nan() => extended(&f64::NAN.to_le_bytes(), seed),
+        _ => extended(&number.to_le_bytes(), seed),
     }
 }
 
@@ -193,5 +189,5 @@ fn of_numeric(number: &BigDecimal, seed: u64) -> u64 {
     let digits: Vec<u16> = decimal.as_bytes().rchunks(4).rev().map(digit).collect();
     let weight = digits.len() as i64 - 1 - (scale + padding) / 4;
     let bytes: Vec<u8> = digits.into_iter().flat_map(u16::to_le_bytes).collect();
-    of_bytes(&bytes, seed) ^ weight.cast_unsigned()
+    extended(&bytes, seed) ^ weight.cast_unsigned()
 }

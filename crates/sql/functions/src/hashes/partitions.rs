@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bigdecimal::BigDecimal;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::datetime::calendar::DAY;
 use meridian_sql_types::types::opaque::citext::sort_key;
 use meridian_sql_types::types::text::char_byte;
 use meridian_sql_types::types::{hstore, inet, numeric};
@@ -17,7 +18,6 @@ use meridian_sql_types::{Datum, Oid};
 use super::extended;
 
 const SEED: u64 = 0x7a5b_2236_7996_dcfd;
-const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// The hash of the values of a partition key. NULLs do not count.
 pub fn partition_hash<'a>(values: impl IntoIterator<Item = &'a Datum>) -> u64 {
@@ -71,7 +71,7 @@ pub(super) fn of_value(value: &Datum, seed: u64) -> u64 {
         Datum::TimeTz(micros, zone) => of_integer(*micros, seed) ^ of_integer((*zone).into(), seed),
         Datum::Interval(span) => {
             let days = i64::from(span.months) * 30 + i64::from(span.days);
-            of_integer(days.wrapping_mul(MICROS_PER_DAY).wrapping_add(span.micros), seed)
+            of_integer(days.wrapping_mul(DAY).wrapping_add(span.micros), seed)
         }
         Datum::Oid(oid) => extended(&oid.0.to_le_bytes(), seed),
         Datum::Float4(number) => of_float((*number).into(), seed),

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use jiff::tz::{Offset, TimeZone};
 use meridian_sql_types::types::cast::cast;
+use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::types::datetime::zone;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -17,8 +18,6 @@ use crate::{Function, SetFunction};
 
 const INSTANT: Oid = Oid::TIMESTAMPTZ;
 const INTERVAL: Oid = Oid::INTERVAL;
-/// From 1970 to 2000, where timestamps begin.
-const EPOCH_MICROS: i64 = 946_684_800_000_000;
 /// The 12 bits after the milliseconds of a UUID hold their fraction.
 const TICKS_PER_MS: i64 = 1 << 12;
 
@@ -102,7 +101,7 @@ fn at_local(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// A UUID of version 7. Those of a session ascend, even within one tick of the clock.
 fn ordered_uuid(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let ticks_of =
-        |micros: i64| (i128::from(micros) + i128::from(EPOCH_MICROS)) * i128::from(TICKS_PER_MS) / 1_000;
+        |micros: i64| (i128::from(micros) + i128::from(UNIX_EPOCH_MICROS)) * i128::from(TICKS_PER_MS) / 1_000;
     let (now, next) = (context.clock_time(), &context.objects.next_uuid_v7_ticks);
     next.fetch_max(i64::try_from(ticks_of(now)).unwrap_or_default(), Relaxed);
     let mut ticks = i128::from(context.random.uuid_reading(next.fetch_add(1, Relaxed)));
@@ -128,12 +127,12 @@ fn standard_uuid(args: &[Datum]) -> Option<Uuid> {
 
 fn time_of(uuid: Uuid) -> Option<i64> {
     /// From 1582, where version 1 begins, to 2000.
-    const GREGORIAN_MICROS: i64 = 12_219_292_800_000_000 + EPOCH_MICROS;
+    const GREGORIAN_MICROS: i64 = 12_219_292_800_000_000 + UNIX_EPOCH_MICROS;
     let (low, middle, high, _) = uuid.as_fields();
     let [low, middle, high] = [i64::from(low), middle.into(), (high & 0xfff).into()];
     match uuid.get_version_num() {
         1 => Some((high << 48 | middle << 32 | low) / 10 - GREGORIAN_MICROS),
-        7 => Some((low << 16 | middle) * 1_000 - EPOCH_MICROS),
+        7 => Some((low << 16 | middle) * 1_000 - UNIX_EPOCH_MICROS),
         _ => None,
     }
 }

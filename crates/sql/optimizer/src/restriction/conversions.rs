@@ -4,9 +4,8 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Comparison, Descriptor};
 use meridian_sql_types::types::cast::cast;
+use meridian_sql_types::types::datetime::calendar;
 use meridian_sql_types::{Context, Datum, Oid};
-
-const DAY_MICROS: i64 = 86_400_000_000;
 
 static EARLIEST: Descriptor = Descriptor::pure(
     "earliest_timestamp",
@@ -33,7 +32,7 @@ static DAY: Descriptor = Descriptor::pure("day_of", &[Oid::TIMESTAMP], Oid::DATE
         [Datum::Timestamp(i64::MIN)] => Datum::Date(i32::MIN),
         [Datum::Timestamp(i64::MAX)] => Datum::Date(i32::MAX),
         [Datum::Timestamp(micros)] => {
-            Datum::Date(i32::try_from(micros.div_euclid(DAY_MICROS)).unwrap_or(i32::MAX))
+            Datum::Date(i32::try_from(micros.div_euclid(calendar::DAY)).unwrap_or(i32::MAX))
         }
         _ => Datum::Null,
     })
@@ -52,7 +51,7 @@ fn local_times(context: &Context, args: &[Datum]) -> Option<Vec<i64>> {
         return None;
     };
     let local = |days: i64| {
-        let nearby = Datum::TimestampTz(micros.checked_add(days * DAY_MICROS)?);
+        let nearby = Datum::TimestampTz(micros.checked_add(days * calendar::DAY)?);
         match cast(
             nearby,
             Oid::TIMESTAMPTZ.into(),
@@ -60,7 +59,7 @@ fn local_times(context: &Context, args: &[Datum]) -> Option<Vec<i64>> {
             false,
             context,
         ) {
-            Ok(Datum::Timestamp(local)) => local.checked_sub(days * DAY_MICROS),
+            Ok(Datum::Timestamp(local)) => local.checked_sub(days * calendar::DAY),
             _ => None,
         }
     };

@@ -14,7 +14,7 @@ mod format;
 mod make;
 mod parts;
 mod scan;
-mod template;
+pub(crate) mod template;
 mod truncate;
 
 #[cfg(test)]

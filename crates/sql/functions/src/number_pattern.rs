@@ -4,6 +4,8 @@ use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::limits;
 use meridian_sql_types::{SqlError, SqlResult};
 
+use crate::datetime::template::quote;
+
 /// One element of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token {
@@ -103,7 +105,7 @@ pub fn parse(text: &str) -> SqlResult<Pattern> {
             let token = pattern.element(name, is_lower)?;
             pattern.tokens.push(token);
         } else if first == '"' {
-            rest = pattern.quoted(rest.get(1..).unwrap_or_default());
+            rest = quote(&rest[1..], |c| pattern.tokens.push(Token::Character(c)));
         } else {
             if rest.starts_with("\\\"") {
                 rest = rest.get(1..).unwrap_or_default();
@@ -117,21 +119,6 @@ pub fn parse(text: &str) -> SqlResult<Pattern> {
 }
 
 impl Pattern {
-    /// Adds the characters up to the closing quote. Returns what follows it.
-    fn quoted<'a>(&mut self, text: &'a str) -> &'a str {
-        let mut characters = text.chars();
-        while let Some(mut character) = characters.next() {
-            if character == '"' {
-                break;
-            }
-            if character == '\\' {
-                character = characters.next().unwrap_or(character);
-            }
-            self.tokens.push(Token::Character(character));
-        }
-        characters.as_str()
-    }
-
     fn digit(&mut self, is_zero: bool) -> SqlResult<Token> {
         if self.has_brackets {
             let digit = if is_zero { "0" } else { "9" };

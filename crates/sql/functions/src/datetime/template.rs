@@ -294,7 +294,7 @@ pub fn parse(template: &str) -> SqlResult<Vec<Item>> {
             continue;
         }
         if let Some(quoted) = rest.strip_prefix('"') {
-            rest = quote(quoted, &mut items);
+            rest = quote(quoted, |c| items.push(Item::Char(c)));
             continue;
         }
         if rest.starts_with("\\\"") {
@@ -312,13 +312,13 @@ pub fn parse(template: &str) -> SqlResult<Vec<Item>> {
 }
 
 /// Adds a text up to the next quote, and returns what follows.
-fn quote<'a>(text: &'a str, items: &mut Vec<Item>) -> &'a str {
+pub(crate) fn quote(text: &str, mut add: impl FnMut(char)) -> &str {
     let mut characters = text.chars();
     while let Some(c) = characters.next() {
         match c {
             '"' => break,
-            '\\' => items.push(Item::Char(characters.next().unwrap_or(c))),
-            _ => items.push(Item::Char(c)),
+            '\\' => add(characters.next().unwrap_or(c)),
+            _ => add(c),
         }
     }
     characters.as_str()

@@ -99,8 +99,6 @@ pub mod json;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
-
 pub use array_assign::{set_element, set_slice};
 pub use exact_sum::ExactSum;
 
@@ -131,12 +129,6 @@ pub struct Function {
     pub volatility: Volatility,
     /// Computes the result.
     pub call: Call,
-}
-
-impl fmt::Debug for Function {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}({:?})", self.name, self.args)
-    }
 }
 
 impl Function {
@@ -201,12 +193,6 @@ pub struct Operator {
     pub volatility: Volatility,
     /// Computes the result.
     pub call: Call,
-}
-
-impl fmt::Debug for Operator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} {} {:?}", self.left, self.symbol, self.right)
-    }
 }
 
 impl Operator {

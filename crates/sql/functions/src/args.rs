@@ -119,11 +119,7 @@ pub fn array(args: &[Datum], index: usize) -> SqlResult<&Arc<Array>> {
 
 /// Refuses a result that is too large, before memory is reserved for it.
 pub fn check_bytes(bytes: usize) -> SqlResult<()> {
-    if bytes < MAX_BYTES {
-        Ok(())
-    } else {
-        Err(SqlError::over_limit("requested length too large"))
-    }
+    (bytes < MAX_BYTES).ok_or_else(|| SqlError::over_limit("requested length too large"))
 }
 
 /// Counts a result that may be much larger than the arguments, before it is built.

@@ -57,7 +57,7 @@ fn matches_simple(text: &str, pattern: &str, escape: Option<char>) -> Option<boo
     let Some(last) = parts.next_back() else {
         return Some(text == first);
     };
-    let between = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    let between = text.strip_circumfix(first, last);
     // `contains` is much faster than `split_once`, and most texts fail.
     let skip = |rest: &'_ str, part: &str| {
         rest.contains(part)

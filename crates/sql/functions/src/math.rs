@@ -21,11 +21,7 @@ pub const RADIANS_PER_DEGREE: f64 = 0.017_453_292_519_943_295;
 
 /// Refuses an argument that a function is not defined for.
 pub fn check_domain(is_valid: bool) -> SqlResult<()> {
-    if is_valid {
-        Ok(())
-    } else {
-        Err(SqlError::out_of_range("input is out of range"))
-    }
+    is_valid.ok_or_else(|| SqlError::out_of_range("input is out of range"))
 }
 
 /// A function of double precision that is defined for all finite arguments.

@@ -70,10 +70,7 @@ fn with_mask(value: Inet, bits: i32) -> SqlResult<Inet> {
 }
 
 fn same_family(a: Inet, b: Inet, what: &'static str) -> SqlResult<()> {
-    match a.length() == b.length() {
-        true => Ok(()),
-        false => Err(SqlError::invalid_value(what)),
-    }
+    (a.length() == b.length()).ok_or_else(|| SqlError::invalid_value(what))
 }
 
 /// The address at a distance.

@@ -318,10 +318,8 @@ pub fn refusal(context: &Context, what: String) -> SqlError {
 /// Refuses to give something to a role that the user may not become.
 pub fn require_member(context: &Context, role: &str) -> SqlResult<()> {
     let (roles, user) = (&context.roles, &context.user);
-    match roles.is_superuser(user) || roles.may_become(user, role) {
-        true => Ok(()),
-        false => Err(refusal(context, format!("must be member of role \"{role}\""))),
-    }
+    (roles.is_superuser(user) || roles.may_become(user, role))
+        .ok_or_else(|| refusal(context, format!("must be member of role \"{role}\"")))
 }
 
 #[cfg(test)]

@@ -291,8 +291,7 @@ impl<'a> Lexer<'a> {
 
     fn identifier(&mut self, mut name: Cow<'a, str>) -> Token<'a> {
         if name.len() > MAX_NAME_BYTES && !self.is_legacy {
-            let short = (0..=MAX_NAME_BYTES).rev().find_map(|end| name.get(..end));
-            let short = short.unwrap_or_default().to_owned();
+            let short = name[..name.floor_char_boundary(MAX_NAME_BYTES)].to_owned();
             if self.notices.len() < MAX_NOTICES {
                 let message = format!("identifier \"{name}\" will be truncated to \"{short}\"");
                 self.notices

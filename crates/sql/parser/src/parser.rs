@@ -404,7 +404,7 @@ impl<'a> Parser<'a> {
     }
 
     fn require(&self, is_valid: bool) -> SqlResult<()> {
-        if is_valid { Ok(()) } else { Err(self.unexpected()) }
+        is_valid.ok_or_else(|| self.unexpected())
     }
 
     /// The error for a token that no rule accepts.

@@ -54,12 +54,8 @@ impl Binder<'_> {
         ids: &[u32],
         privilege: Privilege,
     ) -> SqlResult<()> {
-        match !self.checks_privileges_of(user)
-            || may_on_all(&self.context.roles, user, relation, ids, privilege)
-        {
-            true => Ok(()),
-            false => Err(denied(self.context, relation, privilege)),
-        }
+        (!self.checks_privileges_of(user) || may_on_all(&self.context.roles, user, relation, ids, privilege))
+            .ok_or_else(|| denied(self.context, relation, privilege))
     }
 
     /// Refuses COPY FROM for the columns at these positions, or without any, for every column.

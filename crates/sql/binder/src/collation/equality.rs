@@ -124,9 +124,8 @@ impl Binder<'_> {
 
     /// Refuses an operation that compares these values by their bytes.
     pub(crate) fn require_deterministic(&self, values: &[Expr], operation: &str) -> SqlResult<()> {
-        match self.nondeterministic(values)?.is_empty() {
-            true => Ok(()),
-            false => Err(refusal(operation)),
-        }
+        self.nondeterministic(values)?
+            .is_empty()
+            .ok_or_else(|| refusal(operation))
     }
 }

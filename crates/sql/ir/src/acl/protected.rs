@@ -232,21 +232,16 @@ impl<'a> Protected<'a> {
 
     /// Refuses a user of a session who lacks a privilege.
     pub fn require(&self, context: &Context, privilege: Privilege) -> SqlResult<()> {
-        match self.held(&context.roles, &context.user).0.has(privilege) {
-            true => Ok(()),
-            false => Err(self.denied(context, privilege)),
-        }
+        self.held(&context.roles, &context.user)
+            .0
+            .has(privilege)
+            .ok_or_else(|| self.denied(context, privilege))
     }
 
     /// Refuses a user of a session who does not own it.
     pub fn require_owner(&self, context: &Context) -> SqlResult<()> {
-        match self.is_owned_by(&context.roles, &context.user) {
-            true => Ok(()),
-            false => Err(refusal(
-                context,
-                format!("must be owner of {} {}", self.kind, self.name),
-            )),
-        }
+        self.is_owned_by(&context.roles, &context.user)
+            .ok_or_else(|| refusal(context, format!("must be owner of {} {}", self.kind, self.name)))
     }
 
     /// The error for a missing privilege.

@@ -346,10 +346,9 @@ impl Database {
     pub async fn clear(txn: &dyn Transaction, number: u32) -> SqlResult<()> {
         let start = keys::within_database(number);
         let end = keys::prefix_end(&start);
-        match txn.clear(start.into(), end).await? {
-            true => Ok(()),
-            false => Err(SqlError::unsupported("DROP DATABASE in this store")),
-        }
+        txn.clear(start.into(), end)
+            .await?
+            .ok_or_else(|| SqlError::unsupported("DROP DATABASE in this store"))
     }
 }
 

@@ -86,10 +86,7 @@ impl<'a> Compiler<'a> {
     }
 
     pub(super) fn require(&self, is_valid: bool) -> SqlResult<()> {
-        match is_valid {
-            true => Ok(()),
-            false => Err(self.near("syntax error")),
-        }
+        is_valid.ok_or_else(|| self.near("syntax error"))
     }
 
     /// An error about the next token.

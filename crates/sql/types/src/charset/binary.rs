@@ -59,10 +59,7 @@ impl Charset {
     /// Refuses a value that may have texts in places that are not known here.
     fn require_ascii(self, value: &Datum, ty: Type, context: &Context) -> SqlResult<()> {
         let shown = text::to_string(value, ty, context);
-        match shown.is_ascii() {
-            true => Ok(()),
-            false => Err(self.no_binary_form()),
-        }
+        shown.is_ascii().ok_or_else(|| self.no_binary_form())
     }
 
     /// The error for such a value.

@@ -41,12 +41,8 @@ pub fn bytes(text: &str) -> Cow<'_, [u8]> {
 
 /// Refuses a Unicode escape for which there is no byte.
 pub fn require_ascii(code: u32) -> SqlResult<()> {
-    match code < 0x80 {
-        true => Ok(()),
-        false => Err(SqlError::no_feature(
-            "conversion between UTF8 and SQL_ASCII is not supported",
-        )),
-    }
+    (code < 0x80)
+        .ok_or_else(|| SqlError::no_feature("conversion between UTF8 and SQL_ASCII is not supported"))
 }
 
 #[cfg(test)]

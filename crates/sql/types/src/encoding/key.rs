@@ -299,11 +299,7 @@ impl Reader<'_> {
     }
 
     fn present(&mut self) -> SqlResult<()> {
-        if self.byte()? == PRESENT {
-            Ok(())
-        } else {
-            Err(corrupt("the first byte of a value in a key"))
-        }
+        (self.byte()? == PRESENT).ok_or_else(|| corrupt("the first byte of a value in a key"))
     }
 
     fn value(&mut self, ty: Oid) -> SqlResult<Datum> {

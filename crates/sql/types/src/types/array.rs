@@ -169,10 +169,9 @@ impl Scanner<'_> {
     fn scan(&mut self) -> SqlResult<()> {
         let first = self.after_spaces()?;
         self.list(first, 1)?;
-        match self.characters.all(is_space) {
-            true => Ok(()),
-            false => Err(malformed(self.text, "Junk after closing right brace.".into())),
-        }
+        self.characters
+            .all(is_space)
+            .ok_or_else(|| malformed(self.text, "Junk after closing right brace.".into()))
     }
 
     fn character(&mut self) -> SqlResult<char> {

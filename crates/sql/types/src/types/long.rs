@@ -301,10 +301,8 @@ impl Copies {
 /// Cuts a text between its characters.
 pub(crate) fn pieces(mut text: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
-        let whole = text;
-        let split = (PIECE_BYTES..whole.len()).find_map(|at| whole.split_at_checked(at));
-        let (piece, rest) = split.unwrap_or((whole, ""));
-        text = rest;
+        let piece;
+        (piece, text) = text.split_at(text.ceil_char_boundary(PIECE_BYTES));
         tick(piece.len());
         (!piece.is_empty()).then_some(piece)
     })

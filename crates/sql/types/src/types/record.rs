@@ -87,5 +87,5 @@ pub fn check_depth(value: &Datum) -> SqlResult<()> {
         tick(parts.len());
         depth > 0 && parts.iter().all(|part| fits(part, depth - 1))
     }
-    interrupt::catch(|| fits(value, MAX_DEPTH).then_some(()).ok_or_else(too_deep))
+    interrupt::catch(|| fits(value, MAX_DEPTH).ok_or_else(too_deep))
 }

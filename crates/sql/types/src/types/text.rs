@@ -233,17 +233,7 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
 
 /// Most results have integers, whose digits cost less than setting up a formatter.
 fn write_integer(value: i64, out: &mut String) {
-    let (mut digits, mut count, mut rest) = ([0_u8; 19], 0, value.unsigned_abs());
-    while rest > 0 || count == 0 {
-        digits[count] = b'0' + (rest % 10) as u8;
-        (count, rest) = (count + 1, rest / 10);
-    }
-    if value < 0 {
-        out.push('-');
-    }
-    for digit in digits[..count].iter().rev() {
-        out.push(char::from(*digit));
-    }
+    out.push_str(value.format_into(&mut core::fmt::NumBuffer::new()));
 }
 
 fn write_display(value: &impl std::fmt::Display, out: &mut String) {

@@ -97,12 +97,8 @@ fn check_element(ty: Oid, element: f32) -> SqlResult<()> {
 
 /// Refuses another number of dimensions than the expected one.
 pub fn check_expected(expected: usize, dimensions: usize) -> SqlResult<()> {
-    match expected == dimensions {
-        true => Ok(()),
-        false => Err(data_error(format!(
-            "expected {expected} dimensions, not {dimensions}"
-        ))),
-    }
+    (expected == dimensions)
+        .ok_or_else(|| data_error(format!("expected {expected} dimensions, not {dimensions}")))
 }
 
 /// The typmod for the number in `vector(n)`, which is that number.

@@ -165,11 +165,7 @@ impl<'a> Parser<'a> {
     }
 
     fn expect(&mut self, symbol: &str) -> SqlResult<()> {
-        if self.eat(symbol) {
-            Ok(())
-        } else {
-            Err(self.error())
-        }
+        self.eat(symbol).ok_or_else(|| self.error())
     }
 
     /// A name without a colon.

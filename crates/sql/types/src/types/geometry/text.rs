@@ -24,9 +24,7 @@ impl<'a> Reader<'a> {
     }
 
     fn require(&self, condition: bool) -> SqlResult<()> {
-        condition
-            .then_some(())
-            .ok_or_else(|| invalid(self.type_name, self.whole))
+        condition.ok_or_else(|| invalid(self.type_name, self.whole))
     }
 
     fn eat(&mut self, wanted: char) -> bool {

@@ -71,8 +71,7 @@ pub fn truncate_name(text: &str) -> &str {
 
 /// The whole characters at the start of a text that fit into so many bytes.
 pub fn truncate(text: &str, max_bytes: usize) -> &str {
-    let mut ends = (0..=max_bytes.min(text.len())).rev();
-    ends.find_map(|end| text.get(..end)).unwrap_or_default()
+    &text[..text.floor_char_boundary(max_bytes)]
 }
 
 /// A value of "char", which has one byte. One that is not ASCII is written as `\303`.

@@ -114,7 +114,7 @@ impl Reader<'_> {
     }
 
     fn require(&self, is_valid: bool, why: &str) -> SqlResult<()> {
-        if is_valid { Ok(()) } else { Err(self.error(why)) }
+        is_valid.ok_or_else(|| self.error(why))
     }
 
     /// Reads the body of the text, or the replacement text of an entity within `level` others.

@@ -6,7 +6,7 @@ use super::Operator;
 use super::args::{any, int4, text};
 use super::hstore::order as hstore_order;
 use meridian_sql_types::types::binary;
-use meridian_sql_types::types::order::compare;
+use meridian_sql_types::types::order::{compare, compare_char};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 pub(crate) fn order(args: &[Datum]) -> SqlResult<Ordering> {
@@ -15,8 +15,7 @@ pub(crate) fn order(args: &[Datum]) -> SqlResult<Ordering> {
 
 /// Compares values of type character, whose trailing spaces do not count.
 fn padded_order(args: &[Datum]) -> SqlResult<Ordering> {
-    let (a, b) = (text(args, 0)?, text(args, 1)?);
-    Ok(a.trim_end_matches(' ').cmp(b.trim_end_matches(' ')))
+    Ok(compare_char(text(args, 0)?, text(args, 1)?))
 }
 
 /// Compares an xid with the bits of an integer.

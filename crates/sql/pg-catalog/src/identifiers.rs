@@ -50,7 +50,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 pub fn read(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Datum> {
     if let Some(element) = ty.element() {
         return Ok(Datum::Array(
-            array::parse(text, element, |text| read(lookup, text, element))?.into(),
+            array::parse(text, element, true, &|text| read(lookup, text, element))?.into(),
         ));
     }
     match text {

@@ -34,7 +34,7 @@ impl Catalog {
         if let Some(base) = Some(self.base_type(ty)).filter(|base| base.oid != ty.oid) {
             read(text, base)
         } else if let Some(element) = self.element_type(ty.oid) {
-            let array = array::parse_with(text, element, context.array_nulls, &|text| {
+            let array = array::parse(text, element, context.array_nulls, &|text| {
                 read(text, element.into())
             })?;
             Ok(Datum::Array(array.into()))

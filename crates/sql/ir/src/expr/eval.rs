@@ -464,9 +464,7 @@ fn typed(record: Record, fields: &[Expr]) -> SqlResult<Datum> {
 
 fn extreme(values: Vec<Datum>, wanted: Ordering, ty: Oid) -> Datum {
     let compare = |a: &Datum, b: &Datum| match (a, b) {
-        (Datum::Text(a), Datum::Text(b)) if ty == Oid::BPCHAR => {
-            a.trim_end_matches(' ').cmp(b.trim_end_matches(' '))
-        }
+        (Datum::Text(a), Datum::Text(b)) if ty == Oid::BPCHAR => order::compare_char(a, b),
         _ => order::compare(a, b),
     };
     let better = |best, value| {

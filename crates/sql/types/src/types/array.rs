@@ -12,12 +12,8 @@ const MAX_DIMENSIONS: usize = 6;
 const UNEVEN: &str = "Multidimensional arrays must have sub-arrays with matching dimensions.";
 
 /// Reads an array such as `{1,2}` or `[0:1]={"a b",NULL}`. `parse_element` reads one element.
-pub fn parse(text: &str, element: Oid, parse_element: impl Fn(&str) -> SqlResult<Datum>) -> SqlResult<Array> {
-    parse_with(text, element, true, &parse_element)
-}
-
-/// The same under the setting `array_nulls`: without it, an unquoted NULL is a word like others.
-pub fn parse_with(
+/// Without `array_nulls`, an unquoted NULL is a word like others.
+pub fn parse(
     text: &str,
     element: Oid,
     array_nulls: bool,

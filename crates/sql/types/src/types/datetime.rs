@@ -41,8 +41,8 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
     limits::DATETIME.check(text)?;
     if ty.oid == Oid::INTERVAL {
         let (range, _) = Range::of(ty.modifier);
-        let interval = interval::read_in(text, range, context.interval_style)
-            .map_err(|fault| fault.error(text, ty))??;
+        let interval =
+            interval::read(text, range, context.interval_style).map_err(|fault| fault.error(text, ty))??;
         return Ok(round_to(Datum::Interval(interval), ty.modifier));
     }
     let moment = read::read(text, context, matches!(ty.oid, Oid::TIME | Oid::TIMETZ))

@@ -34,6 +34,11 @@ pub fn stored(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
 
+/// The output of a type that stores its canonical text.
+fn as_stored(bytes: &[u8], out: &mut String) {
+    out.push_str(stored(bytes));
+}
+
 /// The labels of a stored path.
 pub fn labels(path: &str) -> impl Iterator<Item = &str> {
     path.split_terminator(SEPARATOR)

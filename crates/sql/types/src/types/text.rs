@@ -76,7 +76,7 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
                     modifier: ty.modifier,
                 };
                 Datum::Array(
-                    array::parse_with(text, element.oid, context.array_nulls, &|text| {
+                    array::parse(text, element.oid, context.array_nulls, &|text| {
                         parse(text, element, context)
                     })?
                     .into(),

@@ -236,12 +236,7 @@ pub fn out_of_range() -> SqlError {
 }
 
 /// Reads an interval. The range gives the unit of a number without one.
-pub fn read(text: &str, range: Range) -> Result<SqlResult<Interval>, Fault> {
-    read_in(text, range, IntervalStyle::Postgres)
-}
-
-/// The same in a session with this IntervalStyle.
-pub fn read_in(text: &str, range: Range, style: IntervalStyle) -> Result<SqlResult<Interval>, Fault> {
+pub fn read(text: &str, range: Range, style: IntervalStyle) -> Result<SqlResult<Interval>, Fault> {
     let trimmed = text.trim_ascii();
     let unsigned = trimmed.strip_prefix(['+', '-']).unwrap_or(trimmed);
     if unsigned.trim_ascii_start().eq_ignore_ascii_case("infinity") {

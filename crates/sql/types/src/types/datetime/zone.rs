@@ -8,6 +8,7 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase};
 use super::abbreviations::{self, Meaning};
 use super::calendar::{DAY, SECOND, UNIX_EPOCH_DAYS};
 use super::interval::{self, Range};
+use super::style::IntervalStyle;
 use super::write::offset as write_offset;
 use crate::limits;
 use crate::{SqlError, SqlResult};
@@ -115,7 +116,8 @@ pub fn for_session(value: &str) -> SqlResult<(TimeZone, String)> {
         || SqlError::invalid_value(format!("invalid value for parameter \"TimeZone\": \"{value}\""));
     let seconds = match quoted_interval(value) {
         Some(text) => {
-            let interval = interval::read(text, Range::of(-1).0).map_err(|_| invalid())??;
+            let interval =
+                interval::read(text, Range::of(-1).0, IntervalStyle::Postgres).map_err(|_| invalid())??;
             if interval.months != 0 || interval.days != 0 {
                 let unit = if interval.months != 0 { "months" } else { "days" };
                 return Err(invalid().detail(format!("Cannot specify {unit} in time zone interval.")));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{MAX_LABELS, Scanner, Word, check_count, is_in_label, received, send, stored};
+use super::{MAX_LABELS, Scanner, Word, check_count, is_in_label, received, send};
 use crate::interrupt::tick;
 use crate::scan::Scan;
 use crate::types::opaque::Codec;
@@ -10,9 +10,9 @@ use crate::{SqlError, SqlResult};
 
 pub(in crate::types) const CODEC: Codec = Codec {
     input,
-    output,
+    output: super::as_stored,
     receive: |bytes| input(received(bytes)?).ok(),
-    send: |bytes, out| send(bytes, output, out),
+    send: |bytes, out| send(bytes, super::as_stored, out),
 };
 
 /// A pattern's items, which dots separate.
@@ -35,10 +35,6 @@ fn input(text: &str) -> SqlResult<Vec<u8>> {
     Ok(Vec::from_iter(pattern.0.iter().map(Item::to_string))
         .join(".")
         .into())
-}
-
-fn output(bytes: &[u8], out: &mut String) {
-    out.push_str(stored(bytes));
 }
 
 impl<'a> Pattern<'a> {

@@ -1,6 +1,6 @@
 //! `ltxtquery`: a condition on the labels of a path in any order, such as `a & !(b | c*)`.
 
-use super::{MAX_LABELS, Scanner, Word, is_in_label, received, send, stored};
+use super::{MAX_LABELS, Scanner, Word, is_in_label, received, send};
 use crate::interrupt::tick;
 use crate::scan::Scan;
 use crate::stack::with_stack;
@@ -10,9 +10,9 @@ use crate::{SqlError, SqlResult};
 
 pub(in crate::types) const CODEC: Codec = Codec {
     input,
-    output,
+    output: super::as_stored,
     receive: |bytes| input(received(bytes)?).ok(),
-    send: |bytes, out| send(bytes, output, out),
+    send: |bytes, out| send(bytes, super::as_stored, out),
 };
 
 /// A word, or an operator with the positions of its operands.
@@ -46,10 +46,6 @@ fn input(text: &str) -> SqlResult<Vec<u8>> {
     let (query, mut canonical) = (Query::parse(text)?, String::new());
     query.write(query.root(), true, &mut canonical);
     Ok(canonical.into())
-}
-
-fn output(bytes: &[u8], out: &mut String) {
-    out.push_str(stored(bytes));
 }
 
 impl<'a> Query<'a> {

@@ -75,9 +75,7 @@ impl Parser<'_> {
         let (is_table, is_index) = (kind == ObjectKind::Table, kind == ObjectKind::Index);
         Ok(Some(if !is_index && self.eat("rename") {
             let is_constraint = !self.eat("column") && is_table && self.eat("constraint");
-            let from = self.name()?;
-            self.expect("to")?;
-            let to = self.name()?;
+            let (from, to) = self.renaming()?;
             if is_constraint {
                 TableAction::RenameConstraint { from, to }
             } else {

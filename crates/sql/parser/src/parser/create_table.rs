@@ -196,24 +196,15 @@ impl Parser<'_> {
     }
 
     pub(super) fn index_element(&mut self) -> SqlResult<IndexElement> {
-        let key = match self.plain_call()? {
-            Some(call) => IndexKey::Expr(call),
-            None if self.at("(") => IndexKey::Expr(self.enclosed(Self::expr)?),
-            None => IndexKey::Column(self.name()?),
-        };
-        let collation = self.after("collate", Self::qualified_name)?;
-        let operator_class = self.when(self.is_name(0), Self::qualified_name)?;
-        let operator_class_parameters = match operator_class {
-            Some(_) => self.optional_tuple(Self::storage_parameter)?,
-            None => Vec::new(),
-        };
+        let element = self.partition_key()?;
         Ok(IndexElement {
-            key,
-            collation,
-            operator_class,
-            operator_class_parameters,
+            operator_class_parameters: match element.operator_class {
+                Some(_) => self.optional_tuple(Self::storage_parameter)?,
+                None => Vec::new(),
+            },
             descending: self.descending(),
             nulls_first: self.nulls_first(),
+            ..element
         })
     }
 }

@@ -324,13 +324,7 @@ impl Parser<'_> {
         let keyword = self.location();
         if self.eat("document") {
             let kind = keyword_call("is_document", vec![operand], location);
-            return Ok(match negated {
-                true => ExprKind::Not(Box::new(Expr {
-                    kind,
-                    location: keyword,
-                })),
-                false => kind,
-            });
+            return Ok(negated_if(negated, kind, keyword));
         }
         self.require(operators == Operators::All)?;
         let tests = [
@@ -354,11 +348,7 @@ impl Parser<'_> {
         let last = self.location();
         self.expect("normalized")?;
         let kind = keyword_call("is_normalized", arguments, location);
-        Ok(if negated {
-            ExprKind::Not(Box::new(Expr { kind, location: last }))
-        } else {
-            kind
-        })
+        Ok(negated_if(negated, kind, last))
     }
 
     /// `[NOT] BETWEEN`, `IN`, `LIKE`, `ILIKE` or `SIMILAR TO`
@@ -487,4 +477,11 @@ fn negated_number(digits: &str) -> ExprKind {
         Some(positive) => number(positive),
         None => number(&format!("-{digits}")),
     })
+}
+
+pub(super) fn negated_if(negated: bool, kind: ExprKind, location: Location) -> ExprKind {
+    match negated {
+        true => ExprKind::Not(Box::new(Expr { kind, location })),
+        false => kind,
+    }
 }

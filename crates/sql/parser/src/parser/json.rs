@@ -3,6 +3,7 @@
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
+use super::expr::negated_if;
 use super::names::built_in;
 use crate::ast::*;
 
@@ -217,11 +218,7 @@ impl Parser<'_> {
             unique_keys: self.word_choice(UNIQUENESS),
             ..JsonClauses::default()
         }));
-        let kind = ExprKind::Call(Box::new(call));
-        match negated {
-            true => ExprKind::Not(Box::new(Expr { kind, location })),
-            false => kind,
-        }
+        negated_if(negated, ExprKind::Call(Box::new(call)), location)
     }
 
     /// `JSON_ARRAY(query)`, as `(SELECT JSON_ARRAYAGG(q.a) FROM (query) q(a))`.
@@ -261,14 +258,8 @@ impl Parser<'_> {
             ..Select::default()
         };
         Ok(ExprKind::Subquery(Box::new(Query {
-            with: None,
-            body: QueryBody::Select(Box::new(select)),
-            order_by: Vec::new(),
-            limit: None,
-            with_ties: false,
-            offset: None,
-            locking: Vec::new(),
             location,
+            ..Query::new(QueryBody::Select(Box::new(select)))
         })))
     }
 }

@@ -15,7 +15,8 @@ impl Parser<'_> {
         })
     }
 
-    fn partition_key(&mut self) -> SqlResult<IndexElement> {
+    /// It is also how an element of an index begins.
+    pub(super) fn partition_key(&mut self) -> SqlResult<IndexElement> {
         Ok(IndexElement {
             key: match self.plain_call()? {
                 Some(call) => IndexKey::Expr(call),

@@ -26,7 +26,7 @@ impl Parser<'_> {
     }
 
     /// `from TO to`
-    fn renaming(&mut self) -> SqlResult<(Ident, Ident)> {
+    pub(super) fn renaming(&mut self) -> SqlResult<(Ident, Ident)> {
         let from = self.name()?;
         self.expect("to")?;
         Ok((from, self.name()?))

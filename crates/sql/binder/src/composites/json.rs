@@ -76,8 +76,8 @@ impl Binder<'_> {
         self.function("unnest", vec![rows]).map(Some)
     }
 
-    /// JSON as a value of a composite type, or of an array of one.
-    pub(crate) fn composite_from_json(&mut self, json: Expr, declared: Type) -> SqlResult<Expr> {
+    /// JSON as a value of a type, as a field of `json_populate_record` gets it.
+    pub(crate) fn value_from_json(&mut self, json: Expr, declared: Type) -> SqlResult<Expr> {
         let ty = self.catalog.base_type(declared).oid;
         self.checked(populated(Expr::null(ty), json, ty, "", Vec::new()), declared.oid)
     }

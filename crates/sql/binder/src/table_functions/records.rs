@@ -4,23 +4,18 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::types::json;
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::{Functions, plain_call};
-use crate::Binder;
 use crate::composites::JSON_FUNCTIONS;
 use crate::expr::text_constant;
 use crate::records::field;
 use crate::scope::ScopeColumn;
+use crate::{Binder, names_objects};
 
 static OBJECT: Descriptor = Descriptor::pure("json object", &[Oid::ANY, Oid::TEXT], Oid::ANY, object);
-static ARRAY_TEXT: Descriptor =
-    Descriptor::pure("json array text", &[Oid::JSONB, Oid::BOOL], Oid::TEXT, array_text);
-static UNLESS_NULL: Descriptor = Descriptor::pure("json value", &[Oid::ANY], Oid::ANY, unless_null);
 static CHECKED: Descriptor =
     Descriptor::pure("checked record", &[Oid::RECORD, Oid::OID], Oid::RECORD, checked).variadic();
 
@@ -98,32 +93,26 @@ impl Binder<'_> {
 
     /// The value of a key, as the input function of a type reads it.
     fn json_field(&mut self, object: Expr, key: &str, ty: Type) -> SqlResult<Expr> {
-        let is_json = |oid| matches!(oid, Oid::JSON | Oid::JSONB);
         let base = self.catalog.base_type(ty);
         if base.oid.element().unwrap_or(base.oid).is_composite() {
             let value = self.operator("->", Some(object), text_constant(key))?;
-            return self.composite_from_json(value, ty);
+            return self.value_from_json(value, ty);
         }
         if base != ty {
             let value = self.json_field(object, key, base)?;
             return self.checked(value, ty.oid);
         }
-        let (json, element) = (object.ty, self.element_of(ty.oid));
-        let symbol = if is_json(ty.oid) || element.is_some() {
-            "->"
-        } else {
-            "->>"
-        };
+        let has_structure = matches!(ty.oid, Oid::JSON | Oid::JSONB) || self.element_of(ty.oid).is_some();
+        let symbol = if has_structure { "->" } else { "->>" };
         let mut value = self.operator(symbol, Some(object), text_constant(key))?;
-        if let Some(element) = element {
-            value = self.coerce(value, Oid::JSONB.into(), CastContext::Explicit)?;
-            value = Expr::call(
-                &ARRAY_TEXT,
-                vec![value, Expr::boolean(is_json(element))],
-                Oid::TEXT,
-            );
-        } else if is_json(ty.oid) {
-            value = Expr::call(&UNLESS_NULL, vec![value], json);
+        if has_structure {
+            // Only a cast finds objects by their names.
+            let read_as = if names_objects(ty.oid) {
+                self.array_type(Oid::TEXT)?
+            } else {
+                ty.oid
+            };
+            value = self.value_from_json(value, read_as.into())?;
         }
         if self.is_lenient() {
             return self.coerce(value, ty, CastContext::Explicit);
@@ -237,60 +226,6 @@ fn object(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         }
         _ => Err(wrong_arguments()),
     }
-}
-
-/// Turns the null of JSON into that of SQL.
-fn unless_null(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    match args {
-        [Datum::Json(text)] if &**text == "null" => Ok(Datum::Null),
-        [Datum::Jsonb(json)] if matches!(**json, Json::Null) => Ok(Datum::Null),
-        [value] => Ok(value.clone()),
-        _ => Err(wrong_arguments()),
-    }
-}
-
-/// A JSON array as the text of an SQL array. The second argument: whether its elements are JSON.
-fn array_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let [Datum::Jsonb(value), Datum::Bool(holds_json)] = args else {
-        return Err(wrong_arguments());
-    };
-    match &**value {
-        Json::Null => Ok(Datum::Null),
-        Json::String(text) => Ok(Datum::Text(text.clone())),
-        value => {
-            // The first element tells how many dimensions there are.
-            let firsts = std::iter::successors(Some(value), |value| match value {
-                Json::Array(elements) => elements.first().filter(|first| matches!(first, Json::Array(_))),
-                _ => None,
-            });
-            let mut text = String::new();
-            write_array(value, firsts.count(), *holds_json, &mut text)?;
-            Ok(Datum::text(text))
-        }
-    }
-}
-
-fn write_array(value: &Json, dimensions: usize, holds_json: bool, out: &mut String) -> SqlResult<()> {
-    let Json::Array(elements) = value else {
-        return Err(SqlError::invalid_text("expected JSON array"));
-    };
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    out.push('{');
-    for (position, element) in elements.iter().enumerate() {
-        out.extend((position > 0).then_some(','));
-        match element {
-            _ if dimensions > 1 => with_stack(|| write_array(element, dimensions - 1, holds_json, out))?,
-            Json::Null => out.push_str("NULL"),
-            Json::String(text) if !holds_json => out.push_str(&quoted(text)),
-            _ => {
-                let mut text = String::new();
-                json::write_jsonb(element, &mut text);
-                out.push_str(&quoted(&text));
-            }
-        }
-    }
-    out.push('}');
-    Ok(())
 }
 
 /// A record, whose fields must have the types that follow it.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_functions::fuzzystrmatch::edit_distance;
 use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_types::error::state;
@@ -159,11 +160,11 @@ impl Binder<'_> {
         let error = SqlError::new(state::UNDEFINED_COLUMN, what);
         let mut candidates = Vec::new();
         for range in self.known_ranges() {
-            let penalty = table.map_or(0, |table| edit_distance(table, &range.name));
+            let penalty = table.map_or(0, |table| edit_distance(table, &range.name, [1; 3]));
             for column in &range.columns {
                 tick(name.len() * column.name.len());
-                let distance = edit_distance(name, &column.name);
-                if distance <= name.len() / 2 && distance + penalty <= 3 {
+                let distance = edit_distance(name, &column.name, [1; 3]);
+                if distance <= name.len() as i64 / 2 && distance + penalty <= 3 {
                     candidates.push((distance + penalty, &range.name, &column.name));
                 }
             }
@@ -213,19 +214,4 @@ fn out_of_reach(table: &str) -> String {
     format!(
         "There is an entry for table \"{table}\", but it cannot be referenced from this part of the query."
     )
-}
-
-/// The Levenshtein distance.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let mut row: Vec<usize> = (1..=to.chars().count()).collect();
-    let mut last = row.len();
-    for (index, old) in from.chars().enumerate() {
-        let mut diagonal = index;
-        last = index + 1;
-        for (cell, new) in row.iter_mut().zip(to.chars()) {
-            last = (diagonal + usize::from(old != new)).min(last + 1).min(*cell + 1);
-            diagonal = std::mem::replace(cell, last);
-        }
-    }
-    last
 }

@@ -60,6 +60,23 @@ fn difference(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Int4(equal.count() as i32))
 }
 
+/// The Levenshtein distance, with the costs of an insertion, a deletion and a substitution.
+pub fn edit_distance(source: &str, target: &str, [insertion, deletion, substitution]: [i64; 3]) -> i64 {
+    let length = source.chars().count();
+    // The distances from each beginning of the source to the target so far.
+    let mut row = Vec::from_iter((0..=length as i64).map(|deleted| deleted * deletion));
+    for wanted in target.chars() {
+        let mut diagonal = row[0];
+        row[0] += insertion;
+        for (at, found) in source.chars().enumerate() {
+            let substituted = diagonal + if found == wanted { 0 } else { substitution };
+            diagonal = row[at + 1];
+            row[at + 1] = substituted.min(diagonal + insertion).min(row[at] + deletion);
+        }
+    }
+    row[length]
+}
+
 /// The arguments are two texts, perhaps the three costs, and perhaps a limit. Any distance beyond
 /// that limit is given as the next number.
 fn levenshtein(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -78,19 +95,9 @@ fn levenshtein(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
             deleted as i64 * deletion + inserted as i64 * insertion
         }
         [..=MAX_LENGTH, ..=MAX_LENGTH] => {
-            // The distances from each beginning of the source to the target so far.
-            let mut row = Vec::from_iter((0..=lengths[0] as i64).map(|deleted| deleted * deletion));
-            for wanted in target.chars() {
-                spend(4 * row.len())?;
-                let mut diagonal = row[0];
-                row[0] += insertion;
-                for (at, found) in source.chars().enumerate() {
-                    let substituted = diagonal + if found == wanted { 0 } else { substitution };
-                    diagonal = row[at + 1];
-                    row[at + 1] = substituted.min(diagonal + insertion).min(row[at] + deletion);
-                }
-            }
-            row[lengths[0]].min(limit.map_or(i64::MAX, |limit| limit + 1))
+            spend(4 * (lengths[0] + 1) * lengths[1])?;
+            edit_distance(source, target, [insertion, deletion, substitution])
+                .min(limit.map_or(i64::MAX, |limit| limit + 1))
         }
         _ => {
             return Err(SqlError::invalid_value(format!(

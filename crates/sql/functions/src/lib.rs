@@ -21,7 +21,7 @@
 //! | [`index_terms`] | what inverted indexes store for them |
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
 //! | `distances` | `<->` of `btree_gist` |
-//! | [`ltree`], `fuzzystrmatch` | the extensions of these names |
+//! | [`ltree`], [`fuzzystrmatch`] | the extensions of these names |
 //! | [`xml`] | XML and XPath |
 //! | `vectors` | the extension `vector` |
 //! | `network` | addresses of networks |
@@ -51,7 +51,7 @@ mod distances;
 mod encryption;
 mod exact_sum;
 pub mod extensions;
-mod fuzzystrmatch;
+pub mod fuzzystrmatch;
 pub mod geometry;
 pub mod hashes;
 pub mod hstore;

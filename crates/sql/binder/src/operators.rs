@@ -269,9 +269,6 @@ impl Binder<'_> {
     }
 
     fn no_operator(&self, symbol: &str, given: &[Oid], why: NoMatch) -> SqlError {
-        if symbol == "@@" && matches!(given, [left, right] if left.is_text() && right.is_text()) {
-            return SqlError::unsupported("full-text search");
-        }
         let types: Vec<String> = given.iter().map(|ty| self.type_name(*ty)).collect();
         let (call, hint) = match types.as_slice() {
             [left, right] => (

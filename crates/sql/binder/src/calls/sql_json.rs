@@ -228,7 +228,6 @@ impl Binder<'_> {
     /// The type of RETURNING, or of a column of JSON_TABLE.
     pub(crate) fn json_result_type(&mut self, written: &ast::TypeName) -> SqlResult<Type> {
         let ty = self.data_type(written)?;
-        self.mention_type(written, ty);
         if self
             .catalog
             .nested_types([ty.oid])

@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::target::Target;
-use crate::expr::text_constant;
+use crate::expr::{null_when, text_constant};
 use crate::scope::{Entry, Range, Visibility};
 use crate::select_list::Item;
 use crate::{Binder, Clause};
@@ -116,13 +116,7 @@ impl Binder<'_> {
             (_, None) => None,
         };
         let unless_absent = |value: Expr| match &is_absent {
-            Some(is_absent) => {
-                let ty = value.ty;
-                Expr::new(
-                    Kind::Case(vec![(is_absent.clone(), Expr::null(ty))], Box::new(value)),
-                    ty,
-                )
-            }
+            Some(is_absent) => null_when(is_absent.clone(), value),
             None => value,
         };
         let columns = target.table.columns.iter().zip(ids.unwrap_or(&versions.written));

@@ -90,20 +90,22 @@ fn routine_collates(catalog: &Catalog, routine: &Routine, used: &mut Vec<Oid>) -
 
 fn text_collates(catalog: &Catalog, text: &str, used: &mut Vec<Oid>) -> bool {
     let names: BTreeSet<String> = names(text).collect();
-    let is_used = |object: &Object| match object {
-        Object::Routine(routine) => match &routine.notation {
-            Some(Notation::Cast(_)) => true,
-            Some(Notation::Operator(_)) => text.contains(&routine.name),
-            None => names.contains(&routine.name),
-        },
-        _ => names.contains(object.name()),
+    let is_used = |routine: &Routine| match &routine.notation {
+        Some(Notation::Cast(_)) => true,
+        Some(Notation::Operator(_)) => text.contains(&routine.name),
+        None => names.contains(&routine.name),
     };
     used.extend(
         catalog
-            .objects()
-            .filter(|object| is_used(object))
-            .map(|object| object.oid()),
+            .routines()
+            .filter(|routine| is_used(routine))
+            .map(|routine| routine.oid),
     );
+    for name in &names {
+        used.extend(catalog.relations_named(name));
+        let types = catalog.types_named(name).into_iter();
+        used.extend(types.filter_map(|ty| catalog.type_object(ty)).map(Object::oid));
+    }
     let has = |word: &str| names.contains(word);
     let mut operators = text.split(|c| !"<>=-#@".contains(c));
     let may_order =

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::keywords::{self, Category};
-use meridian_sql_types::types::text::MAX_NAME_BYTES;
+use meridian_sql_types::types::text::{MAX_NAME_BYTES, truncate_name};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::Options;
@@ -291,7 +291,7 @@ impl<'a> Lexer<'a> {
 
     fn identifier(&mut self, mut name: Cow<'a, str>) -> Token<'a> {
         if name.len() > MAX_NAME_BYTES && !self.is_legacy {
-            let short = name[..name.floor_char_boundary(MAX_NAME_BYTES)].to_owned();
+            let short = truncate_name(&name).to_owned();
             if self.notices.len() < MAX_NOTICES {
                 let message = format!("identifier \"{name}\" will be truncated to \"{short}\"");
                 self.notices

@@ -132,23 +132,23 @@ pub(super) const fn constraint_name(column: &'static str) -> Key {
         let holders = names.iter().flat_map(|name| catalog.constraint_holders(name));
         let derived = names.iter().filter(|name| name.contains("_fkey"));
         let deriving = derived.flat_map(|name| relations_beginning(catalog, name));
-
-        /// The relations after which a generated name may be named. A long one has cut the
-        /// relation's name.
-        fn relations_beginning(catalog: &Catalog, generated: &str) -> Vec<Oid> {
-            let may_be_cut = generated.len() > MAX_NAME_BYTES - 2 * char::MAX_LEN_UTF8;
-            let beginnings = generated.match_indices('_').map(|(end, _)| &generated[..end]);
-            let found = beginnings.flat_map(|name| {
-                if may_be_cut && name.len() >= MAX_NAME_BYTES / 3 {
-                    catalog.relations_from(name)
-                } else {
-                    catalog.relations_named(name)
-                }
-            });
-            found.collect()
-        }
         holders.chain(not_null.map(Oid)).chain(deriving).collect()
     })
+}
+
+/// The relations from which a generated name may come. A long name has only the beginning of the
+/// relation's.
+fn relations_beginning(catalog: &Catalog, generated: &str) -> Vec<Oid> {
+    let may_be_cut = generated.len() > MAX_NAME_BYTES - 2 * char::MAX_LEN_UTF8;
+    let beginnings = generated.match_indices('_').map(|(end, _)| &generated[..end]);
+    let found = beginnings.flat_map(|name| {
+        if may_be_cut && name.len() >= MAX_NAME_BYTES / 3 {
+            catalog.relations_from(name)
+        } else {
+            catalog.relations_named(name)
+        }
+    });
+    found.collect()
 }
 
 /// The OID of something on which it depends.

@@ -813,8 +813,8 @@ async fn the_constraints_that_stand_for_partitions_have_distinct_oids() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let site = "CREATE TABLE site (id int PRIMARY KEY) PARTITION BY LIST (id)";
     run(&mut node(&cluster), site).await;
-    // At these distances, pairs of a key and a partition have the same hash: by the golden ratio,
-    // and by both moduli.
+    // The multiples of 509 * 32,749 give nine pairs of a key and a partition the same home. The two
+    // short distances make pairs collide under a multiplicative hash of the key's OID.
     for distance in [0, 16_120, 46_368, 509 * 32_749, 2 * 509 * 32_749_u64] {
         let counter = (50_000 + distance).to_be_bytes();
         overwrite(&cluster.relay.client(), &Key(keys::next_oid()), &counter).await;

@@ -479,6 +479,7 @@ fn negated_number(digits: &str) -> ExprKind {
     })
 }
 
+/// A test, or its negation. `location` is that of the test within the negation.
 pub(super) fn negated_if(negated: bool, kind: ExprKind, location: Location) -> ExprKind {
     match negated {
         true => ExprKind::Not(Box::new(Expr { kind, location })),

@@ -21,7 +21,7 @@
 //! | [`index_terms`] | what inverted indexes store for them |
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
 //! | `distances` | `<->` of `btree_gist` |
-//! | [`ltree`], `fuzzystrmatch` | the extensions of these names |
+//! | [`ltree`], [`fuzzystrmatch`] | the extensions of these names |
 //! | [`xml`] | XML and XPath |
 //! | `vectors` | the extension `vector` |
 //! | `network` | addresses of networks |
@@ -51,7 +51,7 @@ mod distances;
 mod encryption;
 mod exact_sum;
 pub mod extensions;
-mod fuzzystrmatch;
+pub mod fuzzystrmatch;
 pub mod geometry;
 pub mod hashes;
 pub mod hstore;
@@ -99,8 +99,6 @@ pub mod json;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
-
 pub use array_assign::{set_element, set_slice};
 pub use exact_sum::ExactSum;
 
@@ -131,12 +129,6 @@ pub struct Function {
     pub volatility: Volatility,
     /// Computes the result.
     pub call: Call,
-}
-
-impl fmt::Debug for Function {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}({:?})", self.name, self.args)
-    }
 }
 
 impl Function {
@@ -201,12 +193,6 @@ pub struct Operator {
     pub volatility: Volatility,
     /// Computes the result.
     pub call: Call,
-}
-
-impl fmt::Debug for Operator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} {} {:?}", self.left, self.symbol, self.right)
-    }
 }
 
 impl Operator {

@@ -20,8 +20,8 @@ pub(crate) const NAMES: [&str; 4] = [
 ];
 
 /// Takes the value whose fields remain, the JSON, the type of the result, and for errors the name
-/// of the function. That is empty for a field of `json_to_record`. For an anonymous record, the
-/// name, the type and the typmod of each field follow.
+/// of the function. That is empty for a field of `json_to_record`, whose typmod follows. For an
+/// anonymous record, the name, the type and the typmod of each field follow.
 static POPULATE: Descriptor = Descriptor::catalog(
     "populate",
     &[Oid::ANY, Oid::ANY, Oid::OID, Oid::TEXT],
@@ -78,8 +78,9 @@ impl Binder<'_> {
 
     /// JSON as a value of a type, as a field of `json_populate_record` gets it.
     pub(crate) fn value_from_json(&mut self, json: Expr, declared: Type) -> SqlResult<Expr> {
-        let ty = self.catalog.base_type(declared).oid;
-        self.checked(populated(Expr::null(ty), json, ty, "", Vec::new()), declared.oid)
+        let Type { oid, modifier } = self.catalog.base_type(declared);
+        let modifier = vec![Expr::constant(Datum::Int4(modifier), Oid::INT4)];
+        self.checked(populated(Expr::null(oid), json, oid, "", modifier), declared.oid)
     }
 }
 
@@ -101,9 +102,12 @@ fn populate(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         true => size::rows_of(for_type(json, ELEMENTS), json),
         false => work(json),
     })?;
+    if let [Datum::Int4(modifier)] = *anonymous {
+        return value_of(env, json, Type { oid: *ty, modifier }, base);
+    }
     match (ty.element(), opening(json)) {
         (None, _) if json.is_null() => Ok(base.clone()),
-        _ if name.is_empty() || json.is_null() => value_of(env, json, (*ty).into(), base),
+        _ if json.is_null() => Ok(Datum::Null),
         (None, _) => record_of(env, json, *ty, anonymous, base),
         (Some(element), '[') => {
             let (shape, mut rows) = (shape_of(env, element, anonymous), Vec::new());

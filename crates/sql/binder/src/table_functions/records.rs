@@ -102,17 +102,22 @@ impl Binder<'_> {
             let value = self.json_field(object, key, base)?;
             return self.checked(value, ty.oid);
         }
-        let has_structure = matches!(ty.oid, Oid::JSON | Oid::JSONB) || self.element_of(ty.oid).is_some();
-        let symbol = if has_structure { "->" } else { "->>" };
+        let element = self.element_of(ty.oid);
+        // The typmod of an interval decides what a bare number means, so it cannot be applied later.
+        let is_interval = element.unwrap_or(ty.oid) == Oid::INTERVAL;
+        let is_read_as_json = is_interval || element.is_some() || matches!(ty.oid, Oid::JSON | Oid::JSONB);
+        let symbol = if is_read_as_json { "->" } else { "->>" };
         let mut value = self.operator(symbol, Some(object), text_constant(key))?;
-        if has_structure {
-            // Only a cast finds objects by their names.
-            let read_as = if names_objects(ty.oid) {
-                self.array_type(Oid::TEXT)?
+        if is_read_as_json {
+            let read_as = if is_interval {
+                ty
+            } else if names_objects(ty.oid) {
+                // Only a cast finds objects by their names.
+                self.array_type(Oid::TEXT)?.into()
             } else {
-                ty.oid
+                ty.oid.into()
             };
-            value = self.value_from_json(value, read_as.into())?;
+            value = self.value_from_json(value, read_as)?;
         }
         if self.is_lenient() {
             return self.coerce(value, ty, CastContext::Explicit);

@@ -1,4 +1,4 @@
-//! A store in memory for one session at a time. Each transaction works on a copy.
+//! A store in memory for one session at a time. A transaction copies it at its first write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use meridian_sql::SqlResult;
 use meridian_sql::store::{Begin, KeyValue, Pages, Scan, Store, Transaction};
 use parking_lot::Mutex;
 
-type Keys = BTreeMap<Bytes, Bytes>;
+type Keys = Arc<BTreeMap<Bytes, Bytes>>;
 
 #[derive(Default)]
 pub struct MemoryStore(Arc<Mutex<Keys>>);
@@ -56,12 +56,12 @@ impl Transaction for Copy {
     }
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        self.own.lock().insert(key, value);
+        Arc::make_mut(&mut self.own.lock()).insert(key, value);
         async { Ok(()) }.boxed()
     }
 
     fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        self.own.lock().remove(&key);
+        Arc::make_mut(&mut self.own.lock()).remove(&key);
         async { Ok(()) }.boxed()
     }
 

@@ -82,3 +82,7 @@ mod versions;
 mod waits;
 mod wire_forms;
 mod without_locks;
+
+/// The server's allocator, which is faster than that of the C library.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

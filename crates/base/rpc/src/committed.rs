@@ -17,6 +17,7 @@
 mod follower;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -129,11 +130,16 @@ impl CommittedWatch {
             state.waiters.entry(stream).or_default().insert(key, waiter);
             answered
         };
-        let _remove = RemoveOnDrop {
-            shared: &self.shared,
-            stream,
-            key,
-        };
+        // The caller may stop waiting at any time.
+        let _remove = DropGuard::new((), |()| {
+            let mut state = self.shared.state.lock();
+            if let Some(waiters) = state.waiters.get_mut(&stream) {
+                waiters.remove(&key);
+                if waiters.is_empty() {
+                    state.waiters.remove(&stream);
+                }
+            }
+        });
         match answered.await {
             Ok(status) => status,
             // A waiter is removed only when it is answered.
@@ -226,25 +232,6 @@ fn status_of(last: Position, wanted: Position) -> Option<RecordStatus> {
         Some(RecordStatus::Committed)
     } else {
         Some(RecordStatus::LaterEpoch)
-    }
-}
-
-/// Removes a waiter when its caller stops waiting.
-struct RemoveOnDrop<'a> {
-    shared: &'a Shared,
-    stream: StreamId,
-    key: WaitKey,
-}
-
-impl Drop for RemoveOnDrop<'_> {
-    fn drop(&mut self) {
-        let mut state = self.shared.state.lock();
-        if let Some(waiters) = state.waiters.get_mut(&self.stream) {
-            waiters.remove(&self.key);
-            if waiters.is_empty() {
-                state.waiters.remove(&self.stream);
-            }
-        }
     }
 }
 

@@ -15,6 +15,7 @@ mod recover;
 mod standby;
 mod survey;
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -150,20 +151,12 @@ pub(crate) async fn take_handed_over(
 
 async fn read(ctx: &Context, stream: StreamId, state: &TakeoverState, fence: Fence) -> Verdict {
     state.fenced_epoch.store(fence.epoch.0, Ordering::Relaxed);
-    let _reset = ResetOnDrop(&state.fenced_epoch);
+    // The takeover may be cancelled.
+    let _reset = DropGuard::new(&state.fenced_epoch, |epoch| epoch.store(0, Ordering::Relaxed));
     ctx.env.reached("adjudicator: fenced").await;
     match recover::read(ctx, stream, &fence, &state.standby_log).await {
         Ok(recovered) => Verdict::Won(Box::new(Won { fence, recovered })),
         Err(status) => Verdict::Failed(format!("the adopted log could not be read: {status}")),
-    }
-}
-
-/// Sets the epoch to 0, also if the takeover is cancelled.
-struct ResetOnDrop<'a>(&'a AtomicU64);
-
-impl Drop for ResetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(0, Ordering::Relaxed);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starts a journal node: opens its disk, recovers its log, and starts the writer and the trimmer.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -253,18 +254,6 @@ async fn supervise(
     result.and(journal.failure().map_or(Ok(()), Err)).map_err(failure)
 }
 
-/// Ends the writer's thread if the runtime ends without a shutdown. Otherwise the thread would keep
-/// the files open and the directory locked.
-struct CloseOnDrop<'a>(Option<&'a Arc<Journal>>);
-
-impl Drop for CloseOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(journal) = self.0 {
-            journal.close();
-        }
-    }
-}
-
 async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> {
     match journal.config().writer {
         Writer::Task => writer.run_as_task().await,
@@ -276,13 +265,15 @@ async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> 
                 .name("journal-writer".to_owned())
                 .spawn(body)
                 .map_err(|error| format!("cannot start the log's writer thread: {error}"))?;
-            let mut abandoned = CloseOnDrop(Some(journal));
+            // Ends the writer's thread if the runtime ends without a shutdown. Otherwise the thread
+            // would keep the files open and the directory locked.
+            let abandoned = DropGuard::new(journal, |journal| journal.close());
             // If the thread sent no result, it panicked.
             let ended = receiver
                 .await
                 .unwrap_or_else(|_| Err("the log's writer thread ended unexpectedly".to_owned()));
             // A quarantined node outlives its writer.
-            abandoned.0.take();
+            DropGuard::dismiss(abandoned);
             if let Err(what) = &ended {
                 journal.fail(what);
             }

@@ -18,6 +18,7 @@
 //! Caveat: requests are sent in order while the route stays, but answers may arrive in any order.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -273,18 +274,6 @@ impl<R> Waiters<R> {
     }
 }
 
-/// Removes a call when its caller is gone.
-struct RemoveOnDrop<'a, R> {
-    waiters: &'a Waiters<R>,
-    id: u64,
-}
-
-impl<R> Drop for RemoveOnDrop<'_, R> {
-    fn drop(&mut self) {
-        self.waiters.inner.lock().calls.remove(&self.id);
-    }
-}
-
 impl<P: Protocol> Mux<P> {
     pub(crate) fn new(
         transport: Transport,
@@ -356,10 +345,10 @@ impl<P: Protocol> Mux<P> {
             answer,
         };
         connection.waiters.add(id, waiter)?;
-        let call = RemoveOnDrop {
-            waiters: &connection.waiters,
-            id,
-        };
+        // The caller may be gone before the answer comes.
+        let call = DropGuard::new(&connection.waiters, |waiters| {
+            waiters.inner.lock().calls.remove(&id);
+        });
         permit.send(request);
         // One task takes all answers of a message. If they used up its budget, it would pass them
         // on in several messages. It has yielded while it waited.

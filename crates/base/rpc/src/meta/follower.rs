@@ -10,6 +10,7 @@
 //! whichever node sends it.
 
 use std::collections::BTreeSet;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,22 +104,6 @@ struct Follower {
     rng: StdRng,
 }
 
-/// Counts the open feed of a voter until it is dropped.
-struct OpenVoter(watch::Sender<usize>);
-
-impl OpenVoter {
-    fn new(count: &watch::Sender<usize>) -> Self {
-        count.send_modify(|open| *open += 1);
-        Self(count.clone())
-    }
-}
-
-impl Drop for OpenVoter {
-    fn drop(&mut self) {
-        self.0.send_modify(|open| *open -= 1);
-    }
-}
-
 impl Follower {
     async fn run(mut self) {
         if self.source != Source::Learner {
@@ -170,7 +155,12 @@ impl Follower {
         let mut feed = opened
             .map_err(|_| Status::deadline_exceeded("it did not answer in time"))??
             .into_inner();
-        let _counted = (self.source == Source::Voter).then(|| OpenVoter::new(&self.open_voters));
+        let _counted = (self.source == Source::Voter).then(|| {
+            self.open_voters.send_modify(|open| *open += 1);
+            DropGuard::new(self.open_voters.clone(), |voters| {
+                voters.send_modify(|open| *open -= 1)
+            })
+        });
         while let Some(batch) = feed.message().await? {
             for event in batch.events {
                 let Some(Event::Entry(fed)) = event.event else {

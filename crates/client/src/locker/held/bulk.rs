@@ -3,6 +3,8 @@
 //! A renewal names their tables, and the owners answer with the digest of what they have. Only if
 //! that differs from the locker's own does it name the locks, like any other locker.
 
+use std::mem::DropGuard;
+
 use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
 use meridian_types::{KeyPage, LOCK_CERTAIN_FOR, LOCK_LEASE, Lock, LockMode, PackedLocks};
@@ -93,26 +95,18 @@ impl Bulk {
     }
 }
 
-/// While this exists, owners may have granted locks of which a bulk locker has not heard.
-pub(in crate::locker) struct Asking<'a>(&'a Holder);
-
-impl Drop for Asking<'_> {
-    fn drop(&mut self) {
-        self.0.with_bulk(|bulk| bulk.asking -= 1);
-    }
-}
-
 impl Holder {
     pub(super) fn with_bulk<T>(&self, work: impl FnOnce(&mut Bulk) -> T) -> T {
         let mut state = self.state.lock();
         work(state.bulk.get_or_insert_default())
     }
 
-    /// Precedes each request for locks.
-    pub(in crate::locker) fn begin_asking(&self) -> Option<Asking<'_>> {
+    /// Precedes each request for locks. Until the result is dropped, owners may have granted locks
+    /// of which a bulk locker has not heard.
+    pub(in crate::locker) fn begin_asking(&self) -> Option<impl Sized> {
         self.id.is_bulk().then(|| {
             self.with_bulk(|bulk| bulk.asking += 1);
-            Asking(self)
+            DropGuard::new(self, |holder| holder.with_bulk(|bulk| bulk.asking -= 1))
         })
     }
 

@@ -4,6 +4,7 @@
 //! transaction would be committed one by one.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -126,31 +127,6 @@ enum State {
 #[derive(Default)]
 pub(crate) struct Boxes(Mutex<BTreeMap<String, State>>);
 
-/// Forgets a running session when its request is dropped.
-struct Lent<'a> {
-    boxes: &'a Boxes,
-    /// `None` once it is back.
-    name: Option<&'a str>,
-}
-
-impl Lent<'_> {
-    /// Keeps the session for the next run, unless it was closed meanwhile.
-    fn give_back(mut self, session: Session) {
-        let mut all = self.boxes.0.lock();
-        if let Some(state) = self.name.take().and_then(|name| all.get_mut(name)) {
-            *state = State::Idle(session, Instant::now());
-        }
-    }
-}
-
-impl Drop for Lent<'_> {
-    fn drop(&mut self) {
-        if let Some(name) = self.name {
-            self.boxes.close(name);
-        }
-    }
-}
-
 impl Boxes {
     pub(crate) async fn open(&self, servers: &Servers, login: &Login, wish: Wish) -> Result<Opened, Failure> {
         let database = wish.database.unwrap_or_else(|| FIRST_DATABASE.to_owned());
@@ -192,10 +168,8 @@ impl Boxes {
         let request = Request::simple(&script.sql)?;
         let cancelled = login.ended.child_token();
         let mut session = self.lend(&script.session, &cancelled)?;
-        let lent = Lent {
-            boxes: self,
-            name: Some(script.session.as_str()),
-        };
+        // A running session is forgotten when its request is dropped.
+        let lent = DropGuard::new(script.session.as_str(), |name| self.close(name));
         let began = Instant::now();
         let mut answer = session.connection.run(&request, ROWS, &cancelled).await?;
         let elapsed_ms = began.elapsed().as_secs_f64() * 1e3;
@@ -203,7 +177,10 @@ impl Boxes {
         if !answer.is_ended {
             session.restore_encoding(&mut answer).await;
             hops = session.new_hops(&answer).await;
-            lent.give_back(session);
+            // The session may have been closed meanwhile.
+            if let Some(state) = self.0.lock().get_mut(DropGuard::dismiss(lent)) {
+                *state = State::Idle(session, Instant::now());
+            }
         }
         Ok(Outcome {
             answer,

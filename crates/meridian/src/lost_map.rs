@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_rpc::Network;
 use meridian_rpc::internal::StateRequest;
-use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::timeout::answer_within;
 use meridian_types::{Lsn, NodeName, RangeMap, StreamId};
@@ -93,7 +92,7 @@ impl MapCheck {
 
     /// `None` also if the node's disk is being rebuilt.
     async fn last_entry(&self, node: &NodeName) -> Option<Lsn> {
-        let mut client = JournalClient::new(self.network.transport(node));
+        let mut client = self.network.journal(node);
         let request = StateRequest {
             streams: vec![StreamId::META.0],
             ..StateRequest::default()

@@ -55,7 +55,7 @@ async fn rest(
     let nodes = journals.all(&map.borrow_and_update());
     let mut commits = FuturesUnordered::new();
     for node in &nodes {
-        let mut client = Client::new(network.transport(node));
+        let mut client = network.journal(node);
         let found = state(&mut client, BTreeSet::new()).await?;
         let recent = found.now_earliest.saturating_sub(IDLE_AFTER.as_nanos() as u64);
         if found.streams.iter().any(|stream| stream.last_commit > recent) {

@@ -13,7 +13,7 @@ use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{
     Entry, FenceRequest, FenceResponse, ReadRequest, ReadResponse, StateRequest, StateResponse,
 };
-use meridian_types::{Epoch, LogBase, Lsn, Position, StreamId, Timestamp, limits};
+use meridian_types::{Epoch, LogBase, Lsn, Position, StreamId, Timestamp};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -23,10 +23,7 @@ pub(crate) use canvass::{Canvass, canvass};
 
 /// A client for one replica.
 pub(crate) fn client(ctx: &Context, replica: usize) -> JournalClient<Transport> {
-    let node = ctx.journals.name(replica);
-    JournalClient::new(ctx.env.network.transport(&node))
-        .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(limits::MAX_MESSAGE_BYTES)
+    ctx.env.network.journal(&ctx.journals.name(replica))
 }
 
 /// The state of a stream at one replica; `None` without an answer in time.

@@ -23,12 +23,10 @@ use meridian_clock::wait_until_past;
 use meridian_rpc::closure_streams::ClosureStreams;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
-use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{CloseThroughRequest, Closure, FeedBatch, FeedRequest, FeedStart};
 use meridian_rpc::journals::race::{Lsns, MARGIN, Race};
 use meridian_rpc::network::links::Fitness;
 use meridian_rpc::{Env, direct};
-use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Lsn, NodeName, RangeId, RangeMap, StreamId, Timestamp};
 use tokio::sync::watch;
@@ -422,8 +420,7 @@ fn feed(env: &Env, journal: NodeName, streams: Vec<FeedStart>) -> Feed {
         is_partial: true,
         filter: None,
     };
-    let mut client =
-        JournalClient::new(env.network.transport(&journal)).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let mut client = env.network.journal(&journal);
     let opened = async move {
         client
             .feed(direct::subscription(request))

@@ -27,7 +27,7 @@ use meridian_rpc::internal::{Comparison, ReadRequest, StateRequest, StreamHistor
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::timeout::answer_within;
 use meridian_rpc::{KvError, Network, Transport, lost_commits};
-use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp};
 use tokio::time::timeout;
 
 use crate::feeds::{FeedEnd, Restore};
@@ -244,8 +244,7 @@ impl JournalHistory {
             streams: applied.keys().map(|stream| stream.0).collect(),
             ..StateRequest::default()
         };
-        let mut client = JournalClient::new(self.network.transport(journal))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let mut client = self.network.journal(journal);
         let answer = answer_within(ANSWER_TIMEOUT, journal, client.state(request)).await?;
         let states = answer.streams.into_iter();
         Some(states.map(|state| (StreamId(state.stream), state)).collect())
@@ -257,8 +256,7 @@ impl JournalHistory {
         stream: StreamId,
         applied: Progress,
     ) -> BoxFuture<'static, (StreamId, EntryMatch)> {
-        let client = JournalClient::new(self.network.transport(journal))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let client = self.network.journal(journal);
         compare_by_reading(client, stream, applied)
             .map(move |held| (stream, held))
             .boxed()

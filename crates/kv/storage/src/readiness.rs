@@ -20,9 +20,8 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_rpc::Network;
 use meridian_rpc::internal::StateRequest;
-use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::timeout::answer_within;
-use meridian_types::{NodeName, RangeId, StreamId, Timestamp, limits};
+use meridian_types::{NodeName, RangeId, StreamId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::error::StoreError;
@@ -141,8 +140,7 @@ async fn last_commits(network: &Network, journals: &[NodeName]) -> Option<Commit
 /// The last commits of one journal node. `None` if it does not answer or its replaced disk is being
 /// rebuilt.
 async fn ask(network: &Network, journal: &NodeName) -> Option<Commits> {
-    let mut client =
-        JournalClient::new(network.transport(journal)).max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+    let mut client = network.journal(journal);
     // Ask for all streams, because this node's range map may be old.
     let state = answer_within(ANSWER_TIMEOUT, journal, client.state(StateRequest::default())).await?;
     let commits = (!state.rejoining).then_some(state.streams)?.into_iter();

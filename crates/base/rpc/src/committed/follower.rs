@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use meridian_types::{NodeName, Position, StreamId, limits};
+use meridian_types::{NodeName, Position, StreamId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
@@ -13,7 +13,6 @@ use tonic::Status;
 use super::CommittedWatch;
 use crate::backoff::Backoff;
 use crate::direct::{self, Messages};
-use crate::internal::journal_client::JournalClient;
 use crate::internal::{WatchBatch, WatchRequest};
 use crate::journals::race::{Lsns, MARGIN, Race};
 use crate::network::Network;
@@ -69,8 +68,7 @@ impl Follower {
     }
 
     async fn open(&self, node: &NodeName) -> Result<Messages<WatchBatch>, Status> {
-        let mut client = JournalClient::new(self.network.transport(node))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let mut client = self.network.journal(node);
         let streams = self.streams.iter().map(|stream| stream.0).collect();
         let call = client.watch(direct::subscription(WatchRequest { streams }));
         match tokio::time::timeout(OPEN_TIMEOUT, call).await {

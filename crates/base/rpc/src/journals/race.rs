@@ -16,7 +16,6 @@ use futures::stream::FuturesUnordered;
 use meridian_types::{Lsn, NodeName, StreamId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::internal::journal_client::JournalClient;
 use crate::internal::{StateRequest, StateResponse};
 use crate::network::Network;
 use crate::timeout::answer_within;
@@ -78,7 +77,7 @@ impl Race {
             streams: self.streams.iter().map(|stream| stream.0).collect(),
             ..StateRequest::default()
         };
-        let mut client = JournalClient::new(self.network.transport(node));
+        let mut client = self.network.journal(node);
         answer_within(STATE_TIMEOUT, node, client.state(request)).await
     }
 

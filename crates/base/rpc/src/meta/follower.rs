@@ -14,7 +14,7 @@ use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_types::{Lsn, NodeName, RangeMap, StreamId, limits};
+use meridian_types::{Lsn, NodeName, RangeMap, StreamId};
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -26,7 +26,6 @@ use crate::backoff::Backoff;
 use crate::env::Env;
 use crate::internal::entry::Kind;
 use crate::internal::feed_event::Event;
-use crate::internal::journal_client::JournalClient;
 use crate::internal::{FeedRequest, FeedStart};
 use crate::journals::{JournalNodes, keep_running};
 use crate::network::Network;
@@ -141,8 +140,7 @@ impl Follower {
     }
 
     async fn follow(&mut self) -> Result<(), Status> {
-        let mut client = JournalClient::new(self.network.transport(&self.journal))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let mut client = self.network.journal(&self.journal);
         let call = client.feed(FeedRequest {
             subscriber: format!("{}.map", self.subscriber),
             streams: vec![FeedStart {

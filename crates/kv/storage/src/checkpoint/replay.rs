@@ -9,10 +9,9 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use meridian_rpc::Network;
 use meridian_rpc::internal::entry::Kind;
-use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{ReadRequest, ReadResponse};
 use meridian_rpc::journals::JournalNodes;
-use meridian_types::{KeyRange, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::{KeyRange, NodeName, Position, RangeMap, StreamId, Timestamp};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -63,8 +62,7 @@ impl Logs for Journals {
     }
 
     fn read(&self, journal: &NodeName, request: ReadRequest) -> BoxFuture<'static, Result<Answers, Status>> {
-        let mut client = JournalClient::new(self.network.transport(journal))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let mut client = self.network.journal(journal);
         async move { Ok(client.read(request).await?.into_inner().boxed()) }.boxed()
     }
 }

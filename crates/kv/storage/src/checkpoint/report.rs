@@ -20,7 +20,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_rpc::Network;
 use meridian_rpc::convert::range_to_bytes;
-use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{
     CheckpointedRequest, CheckpointedResponse, CommittedPosition, ReplicaCheckpoint,
 };
@@ -283,7 +282,7 @@ async fn send(
     journal: &NodeName,
     request: &CheckpointedRequest,
 ) -> Option<CheckpointedResponse> {
-    let mut client = JournalClient::new(network.transport(journal));
+    let mut client = network.journal(journal);
     let why = match timeout(PAUSE, client.checkpointed(request.clone())).await {
         Ok(Ok(answer)) => return Some(answer.into_inner()),
         Ok(Err(status)) => status.to_string(),

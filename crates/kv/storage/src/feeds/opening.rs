@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use meridian_rpc::KvError;
 use meridian_rpc::direct::{self, Messages};
-use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{FeedBatch, FeedRequest, FeedStart, StateResponse, StreamState};
-use meridian_types::{LogBase, Lsn, NodeName, StreamId, limits};
+use meridian_types::{LogBase, Lsn, NodeName, StreamId};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -48,9 +47,7 @@ impl Opening {
             is_partial: subscription.is_partial,
             filter: subscription.filter.clone(),
         };
-        let mut client = JournalClient::new(self.group.network.transport(&self.journal))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let mut client = self.group.network.journal(&self.journal);
         match timeout(OPEN_TIMEOUT, client.feed(direct::subscription(request))).await {
             Ok(Ok(feed)) => Ok(direct::replies(feed)),
             Ok(Err(status)) => Err(FeedEnd::Broken(describe(&status))),

@@ -53,8 +53,5 @@ pub(crate) fn write_as(path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result
 
 /// The text of a file, or `None` if it does not exist. `what` names the attempt in an error.
 pub(crate) fn read_if_present(path: &Path, what: &'static str) -> Result<Option<String>, Error> {
-    match std::fs::read_to_string(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(Error::io(what, path)),
-    }
+    if_present(std::fs::read_to_string(path)).map_err(Error::io(what, path))
 }

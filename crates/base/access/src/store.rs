@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::timeout::in_time;
 use meridian_rpc::v1::change_access_request::Change;
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::precondition::Test;
@@ -11,7 +12,6 @@ use meridian_rpc::v1::{ExecuteRequest, ExecuteResponse, GetResponse, Mutation, P
 use meridian_rpc::{KvError, Network};
 use meridian_types::{NodeName, Timestamp};
 use rand::Rng;
-use tokio::time::timeout;
 
 use crate::catalogue::{Catalogue, NewKey, RECORD_KEY};
 
@@ -118,10 +118,9 @@ impl Store {
         for query in &self.network.nearest(meridian_types::Role::Query, &self.queries) {
             let mut client = KvClient::new(self.network.transport(query))
                 .max_decoding_message_size(meridian_types::limits::MAX_MESSAGE_BYTES);
-            let status = match timeout(max_wait, client.execute(request.clone())).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
-                Ok(Err(status)) => status,
-                Err(_) => tonic::Status::deadline_exceeded("no answer in time"),
+            let status = match in_time(max_wait, client.execute(request.clone())).await {
+                Ok(answer) => return Ok(answer.into_inner()),
+                Err(status) => status,
             };
             last = match KvError::from_status(&status) {
                 Some(error @ (KvError::Unavailable { .. } | KvError::Overloaded { .. })) => error,

@@ -11,12 +11,13 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_types::NodeName;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
 use crate::internal::journal_client::JournalClient;
 use crate::internal::{StateRequest, StateResponse, StreamState, WatchRequest};
 use crate::journals::JournalNodes;
+use crate::timeout::in_time;
 use crate::{Network, Transport, direct};
 
 /// The cluster is idle when its last commit is this old. An active one is checked this often.
@@ -82,7 +83,11 @@ async fn next_commit(mut client: Client, before: Vec<StreamState>) -> Result<(),
         let (commit, lsn) = before.get(&now.stream).copied().unwrap_or_default();
         now.last_commit != commit || now.committed_lsn.saturating_sub(lsn) >= MAX_LEASES
     };
-    let opened = in_time(client.watch(direct::subscription(WatchRequest::default()))).await?;
+    let opened = in_time(
+        CALL_TIMEOUT,
+        client.watch(direct::subscription(WatchRequest::default())),
+    )
+    .await?;
     let mut positions = direct::replies(opened).ready_chunks(MAX_BATCHES);
     let mut recheck_at = Instant::now() + RECHECK;
     loop {
@@ -109,10 +114,5 @@ async fn state(client: &mut Client, streams: BTreeSet<u64>) -> Result<StateRespo
         streams: streams.into_iter().collect(),
         ..StateRequest::default()
     };
-    Ok(in_time(client.state(request)).await?.into_inner())
-}
-
-async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let answer = timeout(CALL_TIMEOUT, call).await;
-    answer.map_err(|_| Status::deadline_exceeded("a journal node does not answer"))?
+    Ok(in_time(CALL_TIMEOUT, client.state(request)).await?.into_inner())
 }

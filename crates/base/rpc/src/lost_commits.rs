@@ -9,6 +9,7 @@ use tonic::Status;
 use crate::internal::Comparison;
 use crate::internal::divergence_client::DivergenceClient;
 use crate::network::Network;
+use crate::timeout::in_time;
 
 /// In the status of a journal node, a figure with this prefix and a node's name counts the commits
 /// of an alarm about that node.
@@ -32,7 +33,5 @@ pub async fn compare(
 ) -> Result<Comparison, Status> {
     let mut client =
         DivergenceClient::new(network.transport(journal)).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let answer = tokio::time::timeout(timeout, client.compare(sent)).await;
-    let answer = answer.map_err(|_| Status::deadline_exceeded("the journal node does not answer"))?;
-    Ok(answer?.into_inner())
+    Ok(in_time(timeout, client.compare(sent)).await?.into_inner())
 }

@@ -23,6 +23,12 @@ pub async fn answer_within<T>(
     None
 }
 
+/// The result of `call`, or `DEADLINE_EXCEEDED` if it takes longer than `limit`.
+pub async fn in_time<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let answer = tokio::time::timeout(limit, call).await;
+    answer.map_err(|_| Status::deadline_exceeded("the node did not answer in time"))?
+}
+
 fn log_unanswered(node: &NodeName, answer: &str, error: &dyn Display) {
     tracing::debug!(%node, answer, %error, "a call got no answer");
 }

@@ -20,6 +20,7 @@ use meridian_rpc::carry;
 use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{AppendBatch, AppendReply, AppendReplyBatch};
+use meridian_rpc::timeout::in_time;
 use meridian_types::{MemberState, StreamId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -132,10 +133,10 @@ async fn connect(ctx: &Context, replica: usize) -> Result<Opened, Status> {
     let messages = appends(ctx.env.node.0.clone(), queue, ctx.config.append_batch_bytes);
     let mut client = journals::client(ctx, replica);
     let call = client.append(direct::request(messages.boxed()));
-    match tokio::time::timeout(ctx.config.call_timeout(), call).await {
-        Ok(answer) => Ok((outgoing, direct::replies(answer?))),
-        Err(_) => Err(Status::deadline_exceeded("the journal node did not answer")),
-    }
+    Ok((
+        outgoing,
+        direct::replies(in_time(ctx.config.call_timeout(), call).await?),
+    ))
 }
 
 /// The outgoing messages: first this node's name, then batches of whatever has queued up.

@@ -16,6 +16,7 @@ use crate::direct::{self, Messages};
 use crate::internal::{WatchBatch, WatchRequest};
 use crate::journals::race::{Lsns, MARGIN, Race};
 use crate::network::Network;
+use crate::timeout::in_time;
 
 /// How long a journal node may take to start answering.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,10 +72,7 @@ impl Follower {
         let mut client = self.network.journal(node);
         let streams = self.streams.iter().map(|stream| stream.0).collect();
         let call = client.watch(direct::subscription(WatchRequest { streams }));
-        match tokio::time::timeout(OPEN_TIMEOUT, call).await {
-            Ok(opened) => Ok(direct::replies(opened?)),
-            Err(_) => Err(Status::deadline_exceeded("it did not answer in time")),
-        }
+        in_time(OPEN_TIMEOUT, call).await.map(direct::replies)
     }
 
     /// Reads from a node until its stream breaks. Switches to a node that knows more, and back to

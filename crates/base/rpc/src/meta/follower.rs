@@ -17,7 +17,7 @@ use std::time::Duration;
 use meridian_types::{Lsn, NodeName, RangeMap, StreamId};
 use rand::rngs::StdRng;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -29,6 +29,7 @@ use crate::internal::feed_event::Event;
 use crate::internal::{FeedRequest, FeedStart};
 use crate::journals::{JournalNodes, keep_running};
 use crate::network::Network;
+use crate::timeout::in_time;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -149,10 +150,7 @@ impl Follower {
             }],
             ..FeedRequest::default()
         });
-        let opened = timeout(OPEN_TIMEOUT, call).await;
-        let mut feed = opened
-            .map_err(|_| Status::deadline_exceeded("it did not answer in time"))??
-            .into_inner();
+        let mut feed = in_time(OPEN_TIMEOUT, call).await?.into_inner();
         let _counted = (self.source == Source::Voter).then(|| {
             self.open_voters.send_modify(|open| *open += 1);
             DropGuard::new(self.open_voters.clone(), |voters| {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_rpc::v1;
-use meridian_types::Timestamp;
+use meridian_types::{Timestamp, millis};
 
 /// The isolation level of a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -113,11 +113,6 @@ impl Isolation {
             Self::Serializable => v1::Isolation::Serializable,
         }
     }
-}
-
-/// Whole milliseconds, rounded down.
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// A predicate on a row's value. It is pushed down to the storage node, so rows that fail it are

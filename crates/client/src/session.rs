@@ -32,7 +32,7 @@ use meridian_rpc::v1::{
     SessionReply, SessionRequest, SessionResponse,
 };
 use meridian_rpc::{FORMAT_VERSION, KvError};
-use meridian_types::{Timestamp, TxnId, Write, limits};
+use meridian_types::{Timestamp, TxnId, Write, limits, millis};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::coop::consume_budget;
@@ -41,7 +41,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::budget::Random;
-use crate::options::millis;
 use crate::slots::{Slot, Slots};
 use crate::transport::Target;
 

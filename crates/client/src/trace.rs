@@ -4,6 +4,7 @@ use std::time::Duration;
 
 pub use meridian_rpc::v1::hop::Kind as HopKind;
 pub use meridian_rpc::v1::{Hop, Trace};
+use meridian_types::micros;
 use tokio::time::Instant;
 
 /// How many calls of one transaction are measured. Together with the server's hops this bounds the
@@ -138,10 +139,6 @@ fn operations(hops: Vec<Hop>) -> Vec<Vec<Hop>> {
         }
     }
     operations
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -13,12 +13,11 @@ use std::time::Duration;
 use meridian_rpc::KvError;
 use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::v1::WatchStart;
-use meridian_types::{KeyRange, Timestamp, TxnId, Write, watched_spans};
+use meridian_types::{KeyRange, Timestamp, TxnId, Write, millis, watched_spans};
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::options::millis;
 use crate::scan::Row;
 use snapshot::SnapshotScan;
 use subscriptions::{Batch, Subscription};

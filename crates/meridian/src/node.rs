@@ -15,7 +15,7 @@ use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
-use meridian_types::{ClusterId, ClusterVersion, Member, Members, NodeName, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, Member, Members, NodeName, RangeMap, millis};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -465,7 +465,7 @@ pub(crate) async fn wait_ready(health: &NodeHealth, timeout: Duration) -> Result
     tokio::time::timeout(timeout, ready)
         .await
         .map_err(|_| Error::NotReady {
-            waited_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+            waited_ms: millis(timeout),
             what: health.not_ready().join(", "),
         })
 }

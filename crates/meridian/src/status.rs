@@ -14,7 +14,7 @@ use meridian_rpc::v1::node_server::{Node, NodeServer};
 use meridian_rpc::v1::{NodeStatus, NodeStatusRequest, ServiceStatus, StorageKeys};
 use meridian_rpc::{Identity, Service};
 use meridian_tls::NodeTls;
-use meridian_types::{ClusterVersion, KeyRange};
+use meridian_types::{ClusterVersion, KeyRange, nanos};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -154,7 +154,7 @@ impl NodeReport {
             region: self.region.clone(),
             cluster_id: self.identity.cluster.to_string(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            clock_bound: u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX),
+            clock_bound: nanos(bound),
             clock_healthy: self.clock.is_healthy(),
             services: self
                 .services

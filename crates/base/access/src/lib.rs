@@ -43,7 +43,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::LoginResponse;
 use meridian_tls::Peer;
-use meridian_types::{NodeName, Timestamp};
+use meridian_types::{NodeName, Timestamp, millis};
 use parking_lot::RwLock;
 use tokio::sync::{Semaphore, watch};
 
@@ -227,7 +227,7 @@ impl Access {
         };
         Ok(LoginResponse {
             token: token.sign(catalogue.token_key()),
-            valid_ms: u64::try_from(TOKEN_LIFETIME.as_millis()).unwrap_or(u64::MAX),
+            valid_ms: millis(TOKEN_LIFETIME),
         })
     }
 

@@ -10,7 +10,7 @@
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use meridian_types::Timestamp;
+use meridian_types::{Timestamp, nanos};
 
 use crate::source::{BoundSource, ErrorSource};
 
@@ -84,10 +84,6 @@ impl ErrorBound {
         self.drift_ppm.store(drift_ppm, Ordering::Relaxed);
         self.source.store(source.code(), Ordering::Relaxed);
     }
-}
-
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

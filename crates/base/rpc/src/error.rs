@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use http::HeaderMap;
-use meridian_types::{CommitToken, Key, StreamId, Timestamp, TxnId};
+use meridian_types::{CommitToken, Key, StreamId, Timestamp, TxnId, millis};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -487,9 +487,7 @@ impl KvError {
 
     /// The error as a session message.
     pub fn to_proto(&self) -> v1::Error {
-        let retry = self
-            .retry_after()
-            .map_or(0, |delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+        let retry = self.retry_after().map_or(0, millis);
         v1::Error {
             code: self.code() as i32,
             reason: self.reason().to_owned(),

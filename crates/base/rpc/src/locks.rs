@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meridian_types::{
     Addition, AtomicOperation, Grant, Key, KeyRange, Lock, LockEntry, LockMode, LockWaiting, LockerId,
-    NumberEncoding, limits,
+    NumberEncoding, limits, millis,
 };
 
 use crate::convert::{range_from_bytes, range_to_bytes};
@@ -100,7 +100,7 @@ impl From<LockEntry> for v1::LockEntry {
             lock: Some(entry.lock.into()),
             locker: Some(entry.locker.into()),
             is_waiting,
-            waited_ms: u64::try_from(waiting.waited.as_millis()).unwrap_or(u64::MAX),
+            waited_ms: millis(waiting.waited),
             blocked_by: waiting.blocked_by,
             waits_for: waiting.waits_for,
         }

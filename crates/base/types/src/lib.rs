@@ -52,5 +52,5 @@ pub use row_lookup::{FoundRow, RowKeys, RowLookup};
 pub use tables::{
     KnownKeys, Mirror, NumberedKey, TABLES_CATALOG, TABLES_MARKERS, TABLES_PREFIX, TableKey, is_table_key,
 };
-pub use time::{Interval, Timestamp, TimestampOverflow};
+pub use time::{Interval, Timestamp, TimestampOverflow, micros, millis, nanos};
 pub use watch::{RESERVED_KEYS, table_keys, watched_spans};

@@ -15,6 +15,24 @@ pub struct Timestamp(pub u64);
 #[error("timestamp arithmetic overflowed")]
 pub struct TimestampOverflow;
 
+/// `duration` in whole milliseconds, or `u64::MAX` if they do not fit.
+#[inline]
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// `duration` in whole microseconds, or `u64::MAX` if they do not fit.
+#[inline]
+pub fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// `duration` in nanoseconds, or `u64::MAX` if they do not fit.
+#[inline]
+pub fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
 impl Timestamp {
     /// The smallest timestamp: before everything.
     pub const ZERO: Self = Self(0);
@@ -39,8 +57,7 @@ impl Timestamp {
 
     /// `self - duration`, or [`Timestamp::ZERO`] if it does not fit.
     pub fn saturating_sub(self, duration: Duration) -> Self {
-        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        Self(self.0.saturating_sub(nanos))
+        Self(self.0.saturating_sub(nanos(duration)))
     }
 
     /// The time from `earlier` to this; zero if this is not later.

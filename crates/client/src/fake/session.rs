@@ -11,12 +11,13 @@ use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{self, SessionOp, SessionReply};
 use meridian_rpc::{KvError, predicate};
-use meridian_types::{CommitToken, Key, KeyRange, LOCK_YIELDS_AFTER, StreamId, Timestamp, TxnId, limits};
+use meridian_types::{
+    CommitToken, Key, KeyRange, LOCK_YIELDS_AFTER, StreamId, Timestamp, TxnId, limits, millis,
+};
 use tokio::time::Instant;
 
 use super::store::{Store, Txn};
 use super::{ClusterState, Fault};
-use crate::options::millis;
 
 /// What to do after an operation.
 pub(super) enum After {

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use meridian_rpc::locks::{CONCURRENT, UNAWAITED, join_skipped};
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
-use meridian_types::{Grant, Key, LOCK_CERTAIN_FOR, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
+use meridian_types::{
+    Grant, Key, LOCK_CERTAIN_FOR, Lock, LockOutcome, LockRequest, LockWait, Timestamp, millis,
+};
 use tokio::time::{Instant, sleep};
 
 use super::calls::{CallRetries, error_of, fitting};
@@ -180,9 +182,7 @@ impl Acquisition<'_> {
             // 0 means "not used" on the wire.
             unchanged_since: unchanged_since.map_or(0, |since| since.0.max(1)),
             seeks_deadlock,
-            answer_within_ms: self.answer_within.map_or(0, |within| {
-                u64::try_from(within.as_millis()).unwrap_or(u64::MAX).max(1)
-            }),
+            answer_within_ms: self.answer_within.map_or(0, |within| millis(within).max(1)),
             ..self.holder.request(action, locks, self.request.is_firm)
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{PinRequest, PinResponse};
-use meridian_types::{KeyRange, Timestamp};
+use meridian_types::{KeyRange, Timestamp, millis};
 use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::sync::Notify;
@@ -16,7 +16,6 @@ use tokio::time::{Instant, timeout};
 
 use super::state::Shared;
 use crate::client::Inner;
-use crate::options::millis;
 use crate::scan::unexpected;
 use crate::session::Failure;
 

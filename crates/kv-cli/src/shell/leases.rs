@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use meridian_client::{Error, Key, KeyRange, KvError, Lease, LeaseId, Timestamp};
+use meridian_types::millis;
 use serde_json::json;
 
 use super::{Shell, remark};
@@ -195,9 +196,7 @@ fn print(printer: &mut Printer, header: &[&str], rows: &[Vec<Cell>]) -> io::Resu
         for (name, cell) in header.iter().zip(row) {
             match cell {
                 Cell::Bytes(bytes) => put_bytes(&mut object, name, bytes),
-                Cell::Time(time) => {
-                    object[*name] = u64::try_from(time.as_millis()).unwrap_or(u64::MAX).into()
-                }
+                Cell::Time(time) => object[*name] = millis(*time).into(),
             }
         }
         printer.json(object)?;

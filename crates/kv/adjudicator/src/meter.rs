@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use meridian_rpc::internal::{LoadSample, StreamLoad};
-use meridian_types::{KeyRange, StreamId, TableKey};
+use meridian_types::{KeyRange, StreamId, TableKey, millis};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -81,7 +81,7 @@ impl Meter {
     pub(crate) fn end_interval(&self) {
         let state = &mut *self.0.lock();
         let length = std::mem::replace(&mut state.began, Instant::now()).elapsed();
-        let millis = u64::try_from(length.as_millis()).unwrap_or(u64::MAX).max(1);
+        let millis = millis(length).max(1);
         let last = &mut state.last;
         last.requests.clear();
         last.samples.clear();

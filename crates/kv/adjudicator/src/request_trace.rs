@@ -1,10 +1,8 @@
 //! How long each step of a traced commit request takes in this process. Other requests carry no
 //! trace.
 
-use std::time::Duration;
-
 use meridian_rpc::internal::{HomeTrace, VoteTrace, VoterTrace};
-use meridian_types::{NodeName, StreamId};
+use meridian_types::{NodeName, StreamId, micros};
 use tokio::time::Instant;
 
 /// Votes that a trace lists at most, so that answers stay small. Few transactions touch more
@@ -90,8 +88,4 @@ impl RequestTrace {
             region: region.to_owned(),
         }
     }
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use meridian_types::nanos;
 use parking_lot::Mutex;
 
 use crate::journal_nodes::JournalNodes;
@@ -30,7 +31,7 @@ impl RoundTrips {
     pub(crate) fn by_name(&self, journals: &JournalNodes) -> HashMap<String, u64> {
         let all = self.0.lock().clone();
         let named = all.into_iter().map(|(journal, took)| {
-            let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+            let nanos = nanos(took);
             (journals.name(journal).0, nanos)
         });
         named.collect()

@@ -25,7 +25,9 @@ use meridian_rpc::internal::{
 };
 use meridian_rpc::v1::{OwnedRangeStatus, ServiceStatus};
 use meridian_rpc::{Service, convert, direct, meta};
-use meridian_types::{Attempt, CommitToken, Lsn, NodeName, RangeId, StreamId, Stripes, Timestamp, limits};
+use meridian_types::{
+    Attempt, CommitToken, Lsn, NodeName, RangeId, StreamId, Stripes, Timestamp, limits, millis,
+};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -383,7 +385,7 @@ impl Service for AdjudicatorService {
             None if !self.registry.knows_logs() => "waits for a majority of the journal nodes".to_owned(),
             None => "ready".to_owned(),
         };
-        let ahead_ms = ahead.map_or(0, |left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        let ahead_ms = ahead.map_or(0, millis);
         let figures = [
             (figure::QUEUED_REQUESTS, queued as u64),
             ("log_ahead_ms", ahead_ms),

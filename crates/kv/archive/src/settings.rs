@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_rpc::v1::ArchiveSettings;
+use meridian_types::millis;
 use serde::{Deserialize, Deserializer};
 
 use crate::archive::Location;
@@ -132,8 +133,4 @@ impl From<Settings> for ArchiveSettings {
             keep_monthly: settings.keep_monthly,
         }
     }
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_types::{NodeName, Timestamp, limits};
+use meridian_types::{NodeName, Timestamp, limits, millis};
 use serde::Deserialize;
 
 /// The configuration of a query processor. The defaults fit a small machine.
@@ -141,8 +141,4 @@ impl Config {
         };
         Duration::from_millis(ms).min(self.max_age())
     }
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

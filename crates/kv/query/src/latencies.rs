@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use meridian_rpc::v1::Latencies;
+use meridian_types::micros;
 use tokio::time::Instant;
 
 /// Closest together where round trips between regions lie.
@@ -30,7 +31,7 @@ impl Default for Buckets {
 
 impl Buckets {
     pub(crate) fn record(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let micros = micros(took);
         self.0[BOUNDS_US.partition_point(|bound| *bound < micros)].fetch_add(1, Relaxed);
     }
 

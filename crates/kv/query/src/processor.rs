@@ -11,7 +11,7 @@ use meridian_rpc::handle::TxnHandle;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::{BeginRequest, BeginResponse};
 use meridian_rpc::{CommittedWatch, Env, KvError, convert};
-use meridian_types::{ClusterVersion, CommitToken, Timestamp, TxnId};
+use meridian_types::{ClusterVersion, CommitToken, Timestamp, TxnId, millis};
 use rand::Rng;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -337,7 +337,7 @@ impl Processor {
         let has_pins = version >= ClusterVersion::LARGE_TRANSACTIONS;
         BeginResponse {
             cluster_version: version.0,
-            max_age_ms: crate::config::millis(self.config.max_age()),
+            max_age_ms: millis(self.config.max_age()),
             pin_after_ms: if has_pins { self.config.pin_after_ms() } else { 0 },
             ..BeginResponse::default()
         }

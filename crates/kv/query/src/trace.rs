@@ -11,6 +11,7 @@ use meridian_rpc::internal::{HomeTrace, ReadTrace, VoterTrace};
 use meridian_rpc::v1;
 use meridian_rpc::v1::Hop;
 use meridian_rpc::v1::hop::Kind;
+use meridian_types::micros;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -150,10 +151,6 @@ pub(crate) fn hop(kind: Kind, depth: u32, took: Duration) -> Hop {
         depth,
         ..Hop::default()
     }
-}
-
-pub(crate) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// A read sent to `node`, with the parts that the node measured.

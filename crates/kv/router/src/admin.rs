@@ -16,7 +16,7 @@ use meridian_rpc::v1::{
     DecommissionNodeRequest, DecommissionNodeResponse, JournalGroupStatus, MemberStatus, NodeStatus,
     NodeStatusRequest, RaiseVersionRequest, RaiseVersionResponse,
 };
-use meridian_types::{GroupId, Member, MemberState, NodeName, RangeMap, limits};
+use meridian_types::{GroupId, Member, MemberState, NodeName, RangeMap, limits, nanos};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -165,7 +165,7 @@ pub(crate) async fn ask(router: Arc<Router>, node: Member) -> NodeStatus {
                 roles,
                 asked,
                 answered: router.env.clock.now().latest.0,
-                round_trip_ns: u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX),
+                round_trip_ns: nanos(began.elapsed()),
                 asked_from: router.env.region.clone(),
                 ..status.into_inner()
             };

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub use meridian_adjudicator::{Balance, Lead};
 use meridian_clock::DEFAULT_ERROR;
 pub use meridian_router::PlacementSettings;
-use meridian_types::limits;
+use meridian_types::{limits, micros, millis};
 use serde::Deserialize;
 
 /// `[cluster.settings]`: limits of the protocol. The guarantees of the protocol need the same
@@ -127,7 +127,7 @@ impl ClockSource {
 }
 
 fn usual_bound_us() -> u64 {
-    u64::try_from(DEFAULT_ERROR.as_micros()).unwrap_or(u64::MAX)
+    micros(DEFAULT_ERROR)
 }
 
 /// `[node.settings]`: the settings of one process.
@@ -211,8 +211,4 @@ impl ServiceSettings {
         config.retention_ms = millis(agreed.retention());
         config
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -6,6 +6,7 @@ use std::sync::Weak;
 use meridian_rpc::KvError;
 use meridian_rpc::v1::faults_server::{Faults, FaultsServer};
 use meridian_rpc::v1::{FaultReport, FaultRequest, LinkState, NodeState};
+use meridian_types::nanos;
 use tonic::{Request, Response, Status};
 
 use super::links::{Between, Direction};
@@ -187,7 +188,7 @@ impl Inner {
             .map(|((from, to), link)| LinkState {
                 from,
                 to,
-                delay_ns: u64::try_from(link.delay.as_nanos()).unwrap_or(u64::MAX),
+                delay_ns: nanos(link.delay),
                 cut: link.is_cut,
             });
         let nodes = self.file.nodes.iter().map(|node| NodeState {

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use meridian_types::millis;
+
 use super::links::Delay;
 use crate::config::{AgreedSettings, Lead, RangeSection, RegionKind, RegionSection};
 
@@ -166,9 +168,7 @@ impl Options {
         let mut settings = self.settings.clone();
         if region_count > 1 {
             let needed = longest_delay * 2 * ROUND_TRIPS_PER_LEASE;
-            settings.lease_ms = settings
-                .lease_ms
-                .max(u64::try_from(needed.as_millis()).unwrap_or(u64::MAX));
+            settings.lease_ms = settings.lease_ms.max(millis(needed));
         }
         if let Some(lead) = self.lead {
             settings.lead = lead;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use meridian_rpc::v1::LockDelay;
-use meridian_types::{Key, Write};
+use meridian_types::{Key, Write, micros};
 use tokio::time::Instant;
 
 use super::ReplyTo;
@@ -54,7 +54,7 @@ impl ReplyTo {
                 let waited = ended.saturating_duration_since(*began);
                 LockDelay {
                     key: key.clone(),
-                    waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX),
+                    waited_us: micros(waited),
                 }
             })
             .collect()

@@ -6,7 +6,7 @@ use meridian_protocol::locks::{LockAction, LockerRequest};
 use meridian_rpc::internal::{Refused, decision};
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{ListLocksResponse, LockResponse};
-use meridian_types::{Grant, KeyRange, LockEntry};
+use meridian_types::{Grant, KeyRange, LockEntry, millis};
 use tokio::time::Instant;
 
 use super::ReplyTo;
@@ -68,7 +68,7 @@ impl ReplyTo {
     pub(crate) fn waiting(self, pause: Duration) {
         let response = LockResponse {
             status: Status::Waiting.into(),
-            pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
+            pause_ms: millis(pause),
             delays: self.delays(),
             ..LockResponse::default()
         };

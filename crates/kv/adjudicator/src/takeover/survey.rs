@@ -8,7 +8,7 @@ use meridian_protocol::takeover::{OwnerView, is_owner_gone, recovered_floor};
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StreamState};
 use meridian_rpc::timeout::answer_within;
-use meridian_types::{DiskId, Epoch, NodeName, Position, StreamId, Timestamp};
+use meridian_types::{DiskId, Epoch, NodeName, Position, StreamId, Timestamp, millis};
 
 use crate::context::Context;
 use crate::journals::{self, Canvass, GRACE};
@@ -235,7 +235,7 @@ impl Survey {
     }
 
     fn is_silent(&self, ctx: &Context) -> bool {
-        let limit = u64::try_from(ctx.config.suspect_after().as_millis()).unwrap_or(u64::MAX);
+        let limit = millis(ctx.config.suspect_after());
         self.views.values().all(|view| view.owner_silent_ms >= limit)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join, join5};
 use meridian_rpc::figure;
 use meridian_rpc::v1::ServiceStatus;
-use meridian_types::Timestamp;
+use meridian_types::{Timestamp, millis};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -18,7 +18,7 @@ use crate::audit::Report;
 use crate::contents::Contents;
 use crate::error::{Error, Result};
 use crate::name::{Kind, Span, new_tag};
-use crate::settings::{Settings, millis};
+use crate::settings::Settings;
 
 /// How long a node that stops waits for its last transactions to be archived.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_rpc::figure;
 use meridian_rpc::internal::{self, ReplicaPosition, StateRequest, StateResponse, StreamState};
 use meridian_rpc::v1::{ServiceStatus, StreamStatus};
-use meridian_types::{NodeName, Position, StreamId};
+use meridian_types::{NodeName, Position, StreamId, millis};
 use tokio::time::Instant;
 
 use super::{Journal, JournalState, Phase};
@@ -115,7 +115,7 @@ impl Journal {
             last_commit: stream.summary.last_commit.0,
             released_floor: stream.released_floor(),
             owner_connected: connection.is_some(),
-            owner_silent_ms: u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
+            owner_silent_ms: millis(silence),
             bytes: stream.index.bytes(),
             rejoining: stream.log.is_rejoining().is_some(),
             base: stream.base().map(internal::LogBase::from),

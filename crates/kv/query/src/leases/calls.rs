@@ -10,7 +10,7 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::lease_request::Action;
 use meridian_rpc::v1::{ExpiringKey, LeaseInfo, LeaseRequest, LeaseResponse};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, Timestamp, limits};
+use meridian_types::{Key, KeyRange, Timestamp, limits, millis};
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -19,7 +19,6 @@ use super::rules::{self, Lease};
 use super::{Update, VERSION, is_own};
 use crate::buffer::check_bound;
 use crate::client::Client;
-use crate::config::millis;
 use crate::processor::Processor;
 
 /// Most leases of one list, and most expiries that one search examines.

@@ -8,12 +8,11 @@ use meridian_access::catalogue::RESERVED;
 use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, Timestamp, is_table_key, limits};
+use meridian_types::{Key, Timestamp, is_table_key, limits, millis};
 
 use super::Writes;
 use super::records::{Queue, Record, attachment_key, deadline_key, expiry_key, grant_key};
 use crate::buffer::check_key;
-use crate::config::millis;
 
 /// Most keys that one commit removes from a lease. Each takes three deletions of about its size.
 /// Only transactions that attach keys concurrently can take a lease beyond its limit.

@@ -6,7 +6,7 @@ use meridian_protocol::events;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, v1};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, Timestamp, TxnId};
+use meridian_types::{KeyRange, Timestamp, TxnId, millis};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -146,7 +146,7 @@ impl Txn {
         let age = processor.env.clock.now().latest.since(start);
         Some(v1::Snapshot {
             timestamp: start.0,
-            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+            age_ms: millis(age),
         })
     }
 

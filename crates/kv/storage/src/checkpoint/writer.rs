@@ -17,7 +17,7 @@ use std::time::Duration;
 use meridian_files::is_full;
 use meridian_rpc::Env;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{Key, Timestamp};
+use meridian_types::{Key, Timestamp, millis};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
@@ -192,7 +192,7 @@ fn publish(shared: &Shared, checkpoint: Checkpoint, took: Duration) -> io::Resul
 
 /// Counts a checkpoint that has caught up with the store.
 pub(super) fn note_written(figures: &Figures, took: Duration) {
-    let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+    let millis = millis(took);
     figures.checkpoint_ms.store(millis, Ordering::Relaxed);
     Figures::add(&figures.checkpoints_written, 1);
 }

@@ -22,7 +22,7 @@ use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ClosedAnswer, ReadTrace, StorageRead, StorageReadReply};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Timestamp, limits};
+use meridian_types::{Timestamp, limits, micros};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -106,7 +106,6 @@ impl Reading {
 
     /// The durations so far, if the read is traced.
     fn trace(&self) -> Option<ReadTrace> {
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         self.measured.map(|measured| ReadTrace {
             closed_wait_us: micros(measured.closed.saturating_duration_since(self.came)),
             evaluate_us: micros(measured.evaluated.saturating_duration_since(measured.closed)),

@@ -33,6 +33,7 @@ use fjall::{
     AbstractTree, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError,
     OwnedWriteBatch, PersistMode, Readable, Slice,
 };
+use meridian_types::nanos;
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
@@ -171,7 +172,7 @@ impl FjallStore {
     /// `period` replaces that of the format, so a directory must always be opened with the same.
     pub fn open_stepped(dir: &Path, cache_bytes: u64, period: Duration) -> Result<Self> {
         let path = dir.join(DIRECTORY);
-        let period = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
+        let period = nanos(period);
         let superseded = Arc::new(Superseded::eager_with_period(&path.join(SUPERSEDED), period));
         let filters = FilterLimits {
             // A thread would build them.

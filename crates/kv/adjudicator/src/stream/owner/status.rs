@@ -1,7 +1,7 @@
 //! What the owner reports about itself.
 
 use meridian_rpc::v1::OwnedRangeStatus;
-use meridian_types::Timestamp;
+use meridian_types::{Timestamp, nanos};
 
 use super::Owner;
 use crate::stream::lifecycle::Phase;
@@ -50,7 +50,6 @@ impl Owner {
     }
 
     fn update_figures(&self, shown: &mut OwnedRangeStatus) {
-        let nanos = |duration: std::time::Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         shown.floor = self.adjudication.floor().0;
         shown.window_low = self.adjudication.window_low().0;
         shown.lease_end = self.adjudication.lease_end().0;

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use meridian_files::if_present;
 use meridian_journal::files::FILE_MODE;
 
 use crate::error::Error;
@@ -26,10 +27,7 @@ pub(crate) fn write_as(path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
     let new = PathBuf::from(new);
-    match std::fs::remove_file(&new) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(io_error(error)),
-        _ => {}
-    }
+    if_present(std::fs::remove_file(&new)).map_err(io_error)?;
     let mut options = std::fs::OpenOptions::new();
     options.create_new(true).write(true).mode(mode);
     let mut file = options.open(&new).map_err(io_error)?;

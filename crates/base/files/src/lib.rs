@@ -72,6 +72,14 @@ pub trait File: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
 }
 
+/// The result of an operation on a file, or `None` if the file does not exist.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Reads exactly `len` bytes. Fails with `UnexpectedEof` if the file is shorter.
 pub fn read_exact_at(file: &dyn File, offset: u64, len: usize) -> io::Result<Bytes> {
     let mut buffer = vec![0; len];

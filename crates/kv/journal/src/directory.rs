@@ -3,21 +3,14 @@
 use std::io;
 
 use bytes::Bytes;
+use meridian_files::if_present;
 
 use crate::error::StartError;
 use crate::files::{File, Files, read_exact_at};
 
-/// Removes a file that may not exist.
-pub fn remove_if_present(files: &dyn Files, name: &str) -> io::Result<()> {
-    match files.remove(name) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
-}
-
 /// Removes a file that does no harm if it stays.
 pub fn discard(files: &dyn Files, name: &str) {
-    if let Err(error) = remove_if_present(files, name) {
+    if let Err(error) = if_present(files.remove(name)) {
         tracing::debug!(file = name, %error, "an unused file cannot be removed");
     }
 }

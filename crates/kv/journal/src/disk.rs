@@ -8,9 +8,10 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use meridian_files::if_present;
 use meridian_types::{ClusterId, DiskId, NodeName};
 
-use crate::directory::{list, remove_if_present};
+use crate::directory::list;
 use crate::divergence::Alarms;
 use crate::error::StartError;
 use crate::files::{Files, RealFiles, read_exact_at};
@@ -190,7 +191,7 @@ fn recreate_mark(files: &dyn Files, names: &[String]) -> Result<(), StartError> 
 
 fn write(files: &dyn Files, identity: &DiskIdentity) -> Result<(), StartError> {
     let written = || {
-        remove_if_present(files, NEW_IDENTITY_FILE)?;
+        if_present(files.remove(NEW_IDENTITY_FILE))?;
         let file = files.create(NEW_IDENTITY_FILE)?;
         file.write_all_at(0, &[Bytes::from(encode(identity))])?;
         file.sync_data()?;

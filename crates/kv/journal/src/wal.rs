@@ -30,9 +30,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use meridian_files::if_present;
 use meridian_types::mutation::{Rule, is_broken};
 
-use crate::directory;
 use crate::error::WriteError;
 use crate::files::{Files, is_full};
 use active::{Active, write_zeros};
@@ -234,7 +234,7 @@ impl Wal {
     /// Removes a segment that could not be created. Its header would name the current end as the
     /// end of the previous segment.
     fn remove_unfinished(&self, name: &str) -> Result<(), WriteError> {
-        directory::remove_if_present(&*self.files, name).map_err(|error| failed("remove", name, error))?;
+        if_present(self.files.remove(name)).map_err(|error| failed("remove", name, error))?;
         self.files.sync_dir().map_err(|error| failed("sync", name, error))
     }
 

@@ -1,8 +1,8 @@
 //! The node on the volume of a pod: its configuration, its data, and links to its certificate.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use meridian_files::if_present;
 use toml_edit::{Array, DocumentMut, value};
 
 use crate::config::{self, Loaded};
@@ -69,10 +69,8 @@ impl NodeDir {
     }
 
     pub(super) fn delete(&self) -> Result<(), Error> {
-        match std::fs::remove_dir_all(&self.0) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            result => result.map_err(Error::io("delete a directory", &self.0)),
-        }
+        if_present(std::fs::remove_dir_all(&self.0)).map_err(Error::io("delete a directory", &self.0))?;
+        Ok(())
     }
 
     /// Renames it to `other`, which has the same parent, atomically and durably.

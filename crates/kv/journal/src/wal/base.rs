@@ -23,6 +23,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use meridian_files::if_present;
 
 use super::format::{self, Body, Decoded, DiskLabel, Encoded, HEADER_BYTES, Header, HeaderFault};
 use super::mark::WalPosition;
@@ -52,7 +53,7 @@ pub struct NewBase {
 impl NewBase {
     /// Creates a base file that replaces all segments up to the one in `header`.
     pub fn create(files: Arc<dyn Files>, header: &Header) -> io::Result<Self> {
-        directory::remove_if_present(&*files, NEW_BASE_FILE)?;
+        if_present(files.remove(NEW_BASE_FILE))?;
         let file = files.create(NEW_BASE_FILE)?;
         file.write_all_at(0, &[header.encode_base()])?;
         Ok(Self {

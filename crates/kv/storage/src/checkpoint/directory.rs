@@ -13,7 +13,7 @@
 use std::io;
 use std::sync::Arc;
 
-use meridian_files::{File, Files};
+use meridian_files::{File, Files, if_present};
 use meridian_types::Timestamp;
 
 use super::format::{self, Content};
@@ -92,10 +92,7 @@ pub(super) struct Revision<'a> {
 impl Checkpoints {
     /// Creates a file, replacing an existing one of this name.
     pub fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        match self.files.remove(name) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        if_present(self.files.remove(name))?;
         Ok(self.files.create(name)?.into())
     }
 
@@ -118,9 +115,7 @@ impl Checkpoints {
     /// Frees the space of a file that is not needed. If this fails, the next start deletes it.
     pub fn discard(&self, name: &str) {
         assert_ne!(name, CHECKPOINT, "the published checkpoint is discarded");
-        if let Err(error) = self.files.remove(name)
-            && error.kind() != io::ErrorKind::NotFound
-        {
+        if let Err(error) = if_present(self.files.remove(name)) {
             tracing::warn!(node = %self.node, file = name, %error, "an unused checkpoint file stays until the next start");
         }
     }

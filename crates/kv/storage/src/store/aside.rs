@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use meridian_files::create_private_dir;
+use meridian_files::{create_private_dir, if_present};
 
 use super::fjall_store;
 use super::tree::unusable;
@@ -107,10 +107,8 @@ fn move_all(dir: &Path, to: &Path, why: &str) -> io::Result<()> {
     }
     File::open(to)?.sync_all()?;
     File::open(dir)?.sync_all()?;
-    match fs::remove_file(dir.join(DAMAGED)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => File::open(dir)?.sync_all(),
-    }
+    if_present(fs::remove_file(dir.join(DAMAGED)))?;
+    File::open(dir)?.sync_all()
 }
 
 /// Whether a file or directory belongs to the store itself. Those that were moved aside do not.

@@ -1,13 +1,12 @@
 //! Chooses the versions that one compaction moves out of the engine, and writes them to a run.
 
-use std::fs;
 use std::io;
 use std::sync::Arc;
 
 use meridian_types::Timestamp;
 
 use super::Superseded;
-use super::run::{Run, RunWriter, path_of};
+use super::run::{Run, RunWriter, delete_file, path_of};
 use crate::store::encoding;
 
 /// Finds the versions that a newer one hides. No I/O.
@@ -114,11 +113,7 @@ impl Drop for Mover {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             // If this fails, the next start removes the file.
-            if let Err(error) = fs::remove_file(path_of(&self.store.dir, number))
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                tracing::warn!(?number, %error, "a file of old versions stays until the next start");
-            }
+            delete_file(&path_of(&self.store.dir, number));
             self.store.control.lock().writing.remove(&number);
         }
     }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use meridian_files::FILE_MODE;
+use meridian_files::{FILE_MODE, if_present};
 use meridian_types::Timestamp;
 use parking_lot::Mutex;
 
@@ -105,11 +105,7 @@ impl Drop for Run {
     fn drop(&mut self) {
         if *self.is_deleted.get_mut() {
             // If this fails, the next start removes the file.
-            if let Err(error) = fs::remove_file(&self.path)
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                tracing::warn!(path = ?self.path, %error, "a file of old versions stays until the next start");
-            }
+            delete_file(&self.path);
         }
     }
 }
@@ -265,6 +261,13 @@ fn read_sealed(path: &Path, bytes: &Range<u64>) -> io::Result<Bytes> {
 
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number}.run"))
+}
+
+/// Deletes a file that the list does not name.
+pub(super) fn delete_file(path: &Path) {
+    if let Err(error) = if_present(fs::remove_file(path)) {
+        tracing::warn!(?path, %error, "a file of old versions stays until the next start");
+    }
 }
 
 pub(super) fn create_file(path: &Path) -> io::Result<File> {

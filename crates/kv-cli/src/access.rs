@@ -6,6 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use meridian_client::proto::permission::Action;
 use meridian_client::proto::{Grant, ListAccessResponse, NewPassword, NewUser, Permission, grant};
 use meridian_client::{AccessChange, Client, KeyRange, password_verifier};
+use meridian_rpc::convert::{range_from_bytes, range_to_bytes};
 
 use crate::args::RangeArgs;
 use crate::failure::Failure;
@@ -97,11 +98,9 @@ pub enum What {
 impl GrantArgs {
     fn grant(&self, to: grant::To) -> Result<Grant, Failure> {
         let permission = |action: Action, range: KeyRange| {
-            grant::What::Permission(Permission {
-                action: action.into(),
-                start: range.start.0,
-                end: range.end.map(|end| end.0).unwrap_or_default(),
-            })
+            let (start, end) = range_to_bytes(range);
+            let action = action.into();
+            grant::What::Permission(Permission { action, start, end })
         };
         let has_keys = self.range.start.is_some();
         let what = match self.what {
@@ -203,10 +202,7 @@ async fn opens_tables(client: &Client, grant: &Grant) -> Result<bool, Failure> {
 }
 
 fn reads_tables(permission: &Permission) -> bool {
-    let keys = KeyRange {
-        start: permission.start.clone().into(),
-        end: (!permission.end.is_empty()).then(|| permission.end.clone().into()),
-    };
+    let keys = range_from_bytes(permission.start.clone(), permission.end.clone());
     let tables = KeyRange::prefix(meridian_sql::catalog::keys::PREFIX.into());
     matches!(permission.action(), Action::Read | Action::Archive) && keys.overlaps(&tables)
 }
@@ -240,11 +236,7 @@ fn shown(permissions: &[Permission]) -> String {
             Action::Unspecified => "unknown",
         };
         let (start, end) = (&permission.start, &permission.end);
-        let is_prefix = KeyRange::prefix(start.clone().into())
-            .end
-            .map(|end| end.0)
-            .unwrap_or_default()
-            == *end;
+        let is_prefix = range_to_bytes(KeyRange::prefix(start.clone().into())).1 == *end;
         match (start.is_empty() && end.is_empty(), is_prefix) {
             (true, _) => name.to_owned(),
             (_, true) => format!("{name} {}", escape(start)),

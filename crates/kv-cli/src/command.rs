@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use meridian_client::proto::{AdoptAdjudicators, RangeMove};
 use meridian_client::{AtomicOperation, CommitToken, Expiry, Key, KeyRange, RangeChange};
+use meridian_rpc::convert::range_from_bytes;
 
 pub use self::leases::{Claim, LeaseCommand};
 use crate::args::seconds;
@@ -404,10 +405,7 @@ pub fn range(start: Option<Key>, end: Option<Key>) -> KeyRange {
     match (start, end) {
         (None, _) => KeyRange::all(),
         (Some(prefix), None) => KeyRange::prefix(prefix),
-        (Some(start), Some(end)) => KeyRange {
-            start,
-            end: Some(end).filter(|end| !end.0.is_empty()),
-        },
+        (Some(start), Some(end)) => range_from_bytes(start.0, end.0),
     }
 }
 

@@ -6,6 +6,7 @@ use meridian_client::proto::{NodeStatus, OwnedRangeStatus, RangeMove};
 use meridian_client::{Client, Key, KeyRange, RangeChange};
 use meridian_health::ranges::{self, View};
 use meridian_health::status::services;
+use meridian_rpc::convert::range_from_bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::{Code, Failure};
@@ -121,10 +122,8 @@ async fn stays_unused(client: &Client, range: &OwnedRangeStatus, nodes: &[NodeSt
 /// While adjudicators learn a new map, the ranges that they report leave gaps, or are of two maps.
 /// Bounds may overlap in one map too, because a range need not be contiguous.
 fn is_one_map(views: &[View<'_>], nodes: &[NodeStatus]) -> bool {
-    let bounds = Vec::from_iter(views.iter().map(|view| KeyRange {
-        start: Key(view.range.start.clone()),
-        end: Some(Key(view.range.end.clone())).filter(|end| !end.0.is_empty()),
-    }));
+    let keys = |view: &View<'_>| range_from_bytes(view.range.start.clone(), view.range.end.clone());
+    let bounds = Vec::from_iter(views.iter().map(keys));
     let reports = |ranges: &[OwnedRangeStatus], view: &View<'_>| {
         ranges.iter().any(|range| range.stream == view.range.stream)
     };

@@ -10,9 +10,10 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream;
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus};
-use meridian_client::{Client, Key, KeyRange, TxnOptions};
+use meridian_client::{Client, Key, TxnOptions};
 use meridian_health::doctor::{Finding, Findings, Severity};
 use meridian_health::ranges::{self, META};
+use meridian_rpc::convert::range_from_bytes;
 use meridian_types::is_table_key;
 use meridian_types::limits::OLD_MAX_KEY_BYTES;
 use tokio::time::Instant;
@@ -105,11 +106,7 @@ async fn probe_one(client: &Client, range: String, key: Key, end: Instant) -> Pr
 
 /// A key of the range that no program is likely to use. `None` if the range has no keys.
 pub fn unused_key(range: &OwnedRangeStatus) -> Option<Key> {
-    let end = Some(Key(range.end.clone())).filter(|end| !end.0.is_empty());
-    let keys = KeyRange {
-        start: Key(range.start.clone()),
-        end,
-    };
+    let keys = range_from_bytes(range.start.clone(), range.end.clone());
     let unused = Key::from([&range.start, SUFFIX].concat());
     let fits = |key: &Key| (1..=OLD_MAX_KEY_BYTES).contains(&key.0.len()) && keys.contains(key.as_ref());
     // If that key is outside the range, use the first key of the range.

@@ -8,8 +8,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use meridian_journal::files::{RealFiles, open_read_only};
 use meridian_journal::kept;
-use meridian_rpc::convert::range_to_bytes;
-use meridian_rpc::internal::{DeletedRange, KeptCommit, WriteRecord, WriteSet};
+use meridian_rpc::internal::{KeptCommit, WriteRecord, WriteSet};
 use meridian_rpc::write_set;
 
 use super::Export;
@@ -94,12 +93,11 @@ fn of_checkpoint(args: &Export) -> io::Result<Vec<Commit>> {
             .into_iter()
             .filter(|of| args.wants(of.timestamp.0))
         {
-            let (start, end) = range_to_bytes(deletion.keys);
             found
                 .entry(deletion.timestamp.0)
                 .or_default()
                 .deleted
-                .push(DeletedRange { start, end });
+                .push(deletion.keys.into());
         }
         for version in batch.versions.into_iter().filter(|of| args.wants(of.timestamp.0)) {
             // A slice would keep its whole frame in memory.

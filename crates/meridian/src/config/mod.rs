@@ -20,6 +20,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use meridian_rpc::convert::range_from_bytes;
 use meridian_types::{ClusterId, DiskId, Key, KeyRange, Member, MemberState, NodeName};
 use serde::{Deserialize, Deserializer};
 
@@ -180,9 +181,10 @@ pub struct KeysSection {
 impl KeysSection {
     /// The keys; `None` if an escape is malformed.
     pub fn range(&self) -> Option<KeyRange> {
-        let start = Key::from_escaped(&self.from)?;
-        let end = Some(Key::from_escaped(&self.to)?).filter(|end| !end.0.is_empty());
-        Some(KeyRange { start, end })
+        Some(range_from_bytes(
+            Key::from_escaped(&self.from)?.0,
+            Key::from_escaped(&self.to)?.0,
+        ))
     }
 }
 

@@ -65,7 +65,8 @@ impl Calls {
                 hops.extend(other);
             }
             let inner = operations.next_if(belongs).unwrap_or_default();
-            hops.extend(call.hops(inner));
+            let inside_us = inner.first().map(|server| server.duration_us);
+            hops.extend(call_hops(call.took, inside_us, inner));
         }
         hops.extend(operations.flatten());
         Trace {
@@ -82,49 +83,34 @@ impl Call {
             number => hop.operation == number,
         }
     }
-
-    fn hops(&self, inner: Vec<Hop>) -> Vec<Hop> {
-        let hop = |kind: HopKind, depth, duration_us| Hop {
-            kind: kind.into(),
-            duration_us,
-            depth,
-            ..Hop::default()
-        };
-        let took = micros(self.took);
-        let mut hops = vec![hop(HopKind::Call, 0, took)];
-        if let Some(server) = inner.first() {
-            hops.push(hop(HopKind::Network, 1, took.saturating_sub(server.duration_us)));
-        }
-        hops.extend(inner.into_iter().map(|hop| Hop {
-            depth: hop.depth.saturating_add(1),
-            ..hop
-        }));
-        hops
-    }
 }
 
-/// The trace of an [`Execute`](crate::Execute) that began then and was answered now.
-pub(crate) fn of_execute(began: Instant, server: Option<Trace>) -> Option<Trace> {
-    let server = server?;
-    let whole = micros(began.elapsed());
-    let measured = server.hops.iter().filter(|hop| hop.depth == 0);
-    let inside: u64 = measured.map(|hop| hop.duration_us).fold(0, u64::saturating_add);
+/// The hops of a call that `took` so long: itself, the network, and the server's `inner` ones, for
+/// which the server has measured `inside_us`.
+fn call_hops(took: Duration, inside_us: Option<u64>, inner: Vec<Hop>) -> Vec<Hop> {
     let hop = |kind: HopKind, depth, duration_us| Hop {
         kind: kind.into(),
         duration_us,
         depth,
         ..Hop::default()
     };
-    let mut hops = vec![
-        hop(HopKind::Call, 0, whole),
-        hop(HopKind::Network, 1, whole.saturating_sub(inside)),
-    ];
-    hops.extend(server.hops.into_iter().map(|hop| Hop {
+    let took_us = micros(took);
+    let mut hops = vec![hop(HopKind::Call, 0, took_us)];
+    hops.extend(inside_us.map(|inside_us| hop(HopKind::Network, 1, took_us.saturating_sub(inside_us))));
+    hops.extend(inner.into_iter().map(|hop| Hop {
         depth: hop.depth.saturating_add(1),
         ..hop
     }));
+    hops
+}
+
+/// The trace of an [`Execute`](crate::Execute) that began then and was answered now.
+pub(crate) fn of_execute(began: Instant, server: Option<Trace>) -> Option<Trace> {
+    let server = server?;
+    let measured = server.hops.iter().filter(|hop| hop.depth == 0);
+    let inside: u64 = measured.map(|hop| hop.duration_us).fold(0, u64::saturating_add);
     Some(Trace {
-        hops,
+        hops: call_hops(began.elapsed(), Some(inside), server.hops),
         left_out: server.left_out,
     })
 }

@@ -64,7 +64,7 @@ impl InitialCheckpoint {
         {
             // The first frame that is torn or missing marks where to continue.
             while let Ok(Next::Versions(frame)) = reader.next() {
-                (end, sums) = (reader.at(), reader.sums());
+                (end, sums) = (reader.at, reader.sums);
                 versions += frame.iter().count() as u64;
                 last = frame.iter().last().map(|version| version.key.into());
             }

@@ -111,7 +111,10 @@ impl Checkpoints {
     /// Makes a kept checkpoint the node's checkpoint again, if it is intact.
     pub async fn take_back(&self, name: &str, figures: &Figures) -> io::Result<Option<Arc<Checkpoint>>> {
         let file: Arc<dyn File> = self.files.open(name)?.into();
-        match self.verify(file, part_name, Throttle::urgent(), |_, _| {}).await {
+        match self
+            .verify(&self.keys, file, part_name, Throttle::urgent(), |_, _| {})
+            .await
+        {
             Ok(checkpoint) => {
                 self.install(name, checkpoint, figures)?;
                 Ok(self.verified())

@@ -97,7 +97,7 @@ impl Merged {
     }
 
     pub fn bytes_read(&self) -> u64 {
-        self.cursors.iter().map(|cursor| cursor.reader.at()).sum()
+        self.cursors.iter().map(|cursor| cursor.reader.at).sum()
     }
 
     /// The next versions, until one of the limits is reached.

@@ -281,7 +281,10 @@ impl Checkpoints {
             CheckpointState::Unverified(_, file) => file.clone(),
             _ => return,
         };
-        match self.verify(found, part_name, Throttle::urgent(), |_, _| {}).await {
+        match self
+            .verify(&self.keys, found, part_name, Throttle::urgent(), |_, _| {})
+            .await
+        {
             Ok(checkpoint) => self.activate(checkpoint, figures),
             Err(error) => self.give_up(&error),
         }

@@ -97,20 +97,9 @@ pub(crate) fn read_list(file: Arc<dyn File>) -> Result<(Header, Vec<Listed>), Ch
 }
 
 impl Checkpoints {
-    /// Verifies a checkpoint by reading it completely. `name_of` names its parts, and `told` learns
-    /// how many of how many bytes are done.
+    /// Verifies a checkpoint, which must hold `keys`, by reading it completely. `name_of` names its
+    /// parts, and `told` learns how many of how many bytes are done.
     pub async fn verify(
-        &self,
-        file: Arc<dyn File>,
-        name_of: fn(CheckpointId) -> String,
-        throttle: Throttle,
-        told: impl FnMut(u64, u64) + Send,
-    ) -> Result<Checkpoint, CheckpointFault> {
-        self.verify_for(&self.keys, file, name_of, throttle, told).await
-    }
-
-    /// The same for a checkpoint that needs only these keys.
-    pub async fn verify_for(
         &self,
         keys: &KeyRange,
         file: Arc<dyn File>,
@@ -179,7 +168,7 @@ impl Checkpoints {
         let mut sample = KeySample::default();
         let footer = loop {
             let began = Instant::now();
-            let (at, before) = (reader.at(), reader.counts().versions);
+            let (at, before) = (reader.at, reader.counts.versions);
             match reader.next()? {
                 Next::Deletions(more) => deletions.extend(more),
                 Next::Versions(versions) => {
@@ -190,9 +179,9 @@ impl Checkpoints {
                     frames.extend(versions.iter().next().map(|first| Frame {
                         first: first.key.into(),
                         at,
-                        bytes: usize::try_from(reader.at() - at).unwrap_or(usize::MAX),
-                        crc: reader.crc(),
-                        versions: reader.counts().versions - before,
+                        bytes: usize::try_from(reader.at - at).unwrap_or(usize::MAX),
+                        crc: reader.crc,
+                        versions: reader.counts.versions - before,
                     }));
                 }
                 Next::List(_) => {
@@ -201,15 +190,15 @@ impl Checkpoints {
                 }
                 Next::End(footer) => break footer,
             }
-            told(reader.at(), reader.size());
+            told(reader.at, reader.size);
             throttle.pause_after(began.elapsed(), self).await;
         };
         Ok(Part {
             header,
             horizon: footer.horizon,
             file,
-            size: reader.size(),
-            counts: reader.counts(),
+            size: reader.size,
+            counts: reader.counts,
             earliest,
             sample,
             deletions,

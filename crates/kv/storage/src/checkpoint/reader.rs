@@ -15,12 +15,15 @@ use crate::error::CheckpointFault;
 pub(crate) struct Reader {
     file: Arc<dyn File>,
     /// The size of the file.
-    size: u64,
-    at: u64,
-    sums: Checksums,
+    pub size: u64,
+    /// The number of bytes read so far.
+    pub at: u64,
+    /// The checksums of the frames read so far.
+    pub sums: Checksums,
     /// The crc of the last frame.
-    crc: u32,
-    counts: Counts,
+    pub crc: u32,
+    /// The versions read so far.
+    pub counts: Counts,
     content: Content,
     /// The last version read.
     last: Option<(Key, Timestamp)>,
@@ -76,31 +79,6 @@ impl Reader {
             }
             _ => Err(reader.corrupt("it does not begin with a header")),
         }
-    }
-
-    /// The number of bytes read so far.
-    pub fn at(&self) -> u64 {
-        self.at
-    }
-
-    /// The size of the file.
-    pub fn size(&self) -> u64 {
-        self.size
-    }
-
-    /// The versions read so far.
-    pub fn counts(&self) -> Counts {
-        self.counts
-    }
-
-    /// The crc of the frame that [`Self::next`] has read.
-    pub fn crc(&self) -> u32 {
-        self.crc
-    }
-
-    /// The checksums of the frames read so far.
-    pub fn sums(&self) -> Checksums {
-        self.sums
     }
 
     /// Reads the next frame. Do not call it again after the end.

@@ -361,7 +361,7 @@ async fn verify(
     let told =
         |at, size| shared.set_restore_status(Some(format!("checked {at} of {size} bytes of the copy")));
     let verified = checkpoints
-        .verify_for(wanted.keys, file, copy_name, throttle(shared), told)
+        .verify(wanted.keys, file, copy_name, throttle(shared), told)
         .await;
     let checkpoint = verified.inspect_err(|_| copy.drop_all())?;
     let checked = check_use(restorer, wanted, &checkpoint.header).await;

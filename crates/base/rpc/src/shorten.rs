@@ -31,12 +31,9 @@ pub fn text(text: &str, max_bytes: usize) -> Cow<'_, str> {
     }
     let remark = format!(" ... ({} bytes in all) ... ", text.len());
     let room = max_bytes.saturating_sub(remark.len());
-    let is_boundary = |at: &usize| text.is_char_boundary(*at);
-    let start = (0..=room / 2).rev().find(is_boundary).unwrap_or_default();
-    let end = (text.len() - room / 2..=text.len()).find(is_boundary);
-    let end = end.unwrap_or(text.len());
-    let parts = [text.get(..start), Some(remark.as_str()), text.get(end..)];
-    Cow::Owned(parts.into_iter().flatten().collect())
+    let start = text.floor_char_boundary(room / 2);
+    let end = text.ceil_char_boundary(text.len() - room / 2);
+    Cow::Owned([&text[..start], &remark, &text[end..]].concat())
 }
 
 #[cfg(test)]

@@ -117,7 +117,12 @@ fn hosts(file: &File, node: &NodeSection) -> Vec<String> {
     if let Some(tls) = &file.cluster.tls {
         let certificate = tls.dir.join(format!("{}.crt", node.name));
         // The node would not have started with a certificate that cannot be read.
-        hosts.extend(meridian_tls::issue::hosts_of(&certificate).unwrap_or_default());
+        match meridian_tls::issue::hosts_of(&certificate) {
+            Ok(names) => hosts.extend(names),
+            Err(error) => {
+                tracing::warn!(%error, "the console does not know the host names of the certificate")
+            }
+        }
     }
     hosts
 }

@@ -8,6 +8,7 @@ use meridian_types::{ChangeRefused, NodeName, RangeMap};
 use crate::Network;
 use crate::internal::ChangeRequest;
 use crate::internal::meta_client::MetaClient;
+use crate::timeout::answer_within;
 
 /// How long one node may take to answer a change: the meta stream may need a takeover first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,21 +25,18 @@ pub async fn request(
     let mut open = VecDeque::from(known.clone());
     while let Some(node) = open.pop_front() {
         let mut client = MetaClient::new(network.transport(&node));
-        match tokio::time::timeout(CHANGE_TIMEOUT, client.change(request.clone())).await {
-            Ok(Ok(answer)) if answer.get_ref().version > 0 => return Some(Ok(())),
-            Ok(Ok(answer)) if !answer.get_ref().refused.is_empty() => {
-                refusal = Some(ChangeRefused(answer.into_inner().refused))
-            }
+        let Some(answer) = answer_within(CHANGE_TIMEOUT, &node, client.change(request.clone())).await else {
+            continue;
+        };
+        let owner = NodeName(answer.owner);
+        if answer.version > 0 {
+            return Some(Ok(()));
+        } else if !answer.refused.is_empty() {
+            refusal = Some(ChangeRefused(answer.refused));
+        } else if !owner.0.is_empty() && !known.contains(&owner) {
             // A node that is joining or leaving is not in the map, but may own the meta stream.
-            Ok(Ok(answer)) if !answer.get_ref().owner.is_empty() => {
-                let owner = NodeName(answer.into_inner().owner);
-                if !known.contains(&owner) {
-                    known.push(owner.clone());
-                    open.push_front(owner);
-                }
-            }
-            // No node owns the meta stream yet, or this one does not answer.
-            _ => {}
+            known.push(owner.clone());
+            open.push_front(owner);
         }
     }
     refusal.map(Err)

@@ -46,7 +46,10 @@ pub async fn export(client: &Client, args: &Export, format: Option<Format>) -> R
                 });
             }
             // The file is complete without this, and older clusters refuse it.
-            if let Some(first) = client.expiring_keys(range, 1).await.unwrap_or_default().first() {
+            let expiring = client.expiring_keys(range, 1).await.inspect_err(|error| {
+                tracing::warn!(%error, "it is not known whether exported keys expire");
+            });
+            if let Some(first) = expiring.unwrap_or_default().first() {
                 remark(&format!(
                     "some keys expire, such as {}: the file has only their values, so an import keeps them for ever",
                     first.key

@@ -20,7 +20,9 @@ impl Listening {
     /// Connections and statements that do not end in time are dropped.
     pub(super) async fn close(self) {
         self.stop.cancel();
-        let _ = self.task.await;
+        if let Err(error) = self.task.await.map_err(std::io::Error::from).flatten() {
+            tracing::warn!(address = %self.address, %error, "a server of the embedded cluster has failed");
+        }
     }
 
     pub(super) fn region_and_address(&self) -> (String, SocketAddr) {

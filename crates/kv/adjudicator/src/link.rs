@@ -183,7 +183,7 @@ async fn serve(
         let connection = connection.clone();
         let _ = stream
             .link_events
-            .send(LinkEvent::Connected { replica, connection })
+            .send((replica, LinkEvent::Connected(connection)))
             .await;
     }
     drop(connection);
@@ -198,7 +198,7 @@ async fn serve(
             Ok(Some(batch)) => {
                 for (stream, replies) in by_stream(batch.replies) {
                     if let Some(stream) = registry.stream(stream) {
-                        let event = LinkEvent::Replies { replica, id, replies };
+                        let event = (replica, LinkEvent::Replies(id, replies));
                         let _ = stream.link_events.send(event).await;
                     }
                 }
@@ -210,7 +210,7 @@ async fn serve(
     for stream in registry.set_connection(replica, None) {
         let _ = stream
             .link_events
-            .send(LinkEvent::Disconnected { replica, id })
+            .send((replica, LinkEvent::Disconnected(id)))
             .await;
     }
     why

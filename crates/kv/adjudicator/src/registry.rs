@@ -39,24 +39,13 @@ pub(crate) struct Connection {
     pub(crate) outgoing: mpsc::Sender<LinkMessage>,
 }
 
-/// An event from the journal nodes, for a stream's task.
+/// An event for a stream's task. It is sent with the number of the replica that it concerns.
 pub(crate) enum LinkEvent {
-    Connected {
-        replica: usize,
-        connection: Connection,
-    },
-    Disconnected {
-        replica: usize,
-        id: ConnectionId,
-    },
-    Replies {
-        replica: usize,
-        id: ConnectionId,
-        replies: Vec<AppendReply>,
-    },
+    Connected(Connection),
+    Disconnected(ConnectionId),
+    Replies(ConnectionId, Vec<AppendReply>),
     /// Older entries for a replica that lags, read from another replica; none when that failed.
     Fetched {
-        replica: usize,
         epoch: Epoch,
         entries: Vec<Entry>,
         /// Every replica that answered has trimmed them: where their logs begin.
@@ -64,7 +53,6 @@ pub(crate) enum LinkEvent {
     },
     /// The positions of older entries, oldest first.
     FetchedOlder {
-        replica: usize,
         epoch: Epoch,
         positions: Vec<Position>,
         /// Where the log begins from which they were read, if it was trimmed and they reach back
@@ -76,7 +64,7 @@ pub(crate) enum LinkEvent {
 /// How the rest of the process reaches a stream's task.
 #[derive(Clone)]
 pub(crate) struct StreamHandle {
-    pub(crate) link_events: mpsc::Sender<LinkEvent>,
+    pub(crate) link_events: mpsc::Sender<(usize, LinkEvent)>,
     pub(crate) questions: mpsc::Sender<Question>,
     pub(crate) commits: mpsc::Sender<Work>,
     /// Votes and decisions from other adjudicators.

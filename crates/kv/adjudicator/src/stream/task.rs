@@ -40,7 +40,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// The queues from which the task takes its events.
 pub(super) struct Inbox {
-    pub(super) link_events: mpsc::Receiver<LinkEvent>,
+    pub(super) link_events: mpsc::Receiver<(usize, LinkEvent)>,
     pub(super) questions: mpsc::Receiver<Question>,
     pub(super) peer_messages: mpsc::Receiver<PeerMessage>,
     pub(super) commits: mpsc::Receiver<Work>,
@@ -94,7 +94,7 @@ pub(super) struct Task {
 /// What woke the task.
 enum Event {
     Shutdown,
-    Link(LinkEvent),
+    Link(usize, LinkEvent),
     Verdict(Verdict),
     Timer,
     Question(Question),
@@ -161,7 +161,7 @@ impl Task {
             let began = Instant::now();
             match event {
                 Event::Shutdown => self.begin_shutdown(),
-                Event::Link(event) => self.on_link(event),
+                Event::Link(replica, event) => self.on_link(replica, event),
                 Event::Verdict(verdict) => self.on_verdict(verdict),
                 Event::Timer => {}
                 Event::Question(question) => self.on_question(question),
@@ -211,7 +211,7 @@ impl Task {
         let event = tokio::select! {
             biased;
             () = shutdown, if release_until.is_none() => Event::Shutdown,
-            Some(event) = inbox.link_events.recv() => Event::Link(event),
+            Some((replica, event)) = inbox.link_events.recv() => Event::Link(replica, event),
             verdict = finished(recovery) => Event::Verdict(verdict),
             is_accepted = handover.transferred() => Event::Transferred(is_accepted),
             Ok(()) = map.changed() => Event::Map,
@@ -233,10 +233,10 @@ impl Task {
     /// Takes what has queued up in the meantime, so that it is decided, sent and synced together.
     fn take_queued(&mut self) {
         for _ in 0..MAX_TAKEN {
-            let Ok(event) = self.inbox.link_events.try_recv() else {
+            let Ok((replica, event)) = self.inbox.link_events.try_recv() else {
                 break;
             };
-            self.on_link(event);
+            self.on_link(replica, event);
         }
         for _ in 0..MAX_TAKEN {
             let Ok(question) = self.inbox.questions.try_recv() else {
@@ -315,14 +315,7 @@ impl Task {
         due.into_iter().flatten().min()
     }
 
-    fn on_link(&mut self, event: LinkEvent) {
-        let replica = match &event {
-            LinkEvent::Connected { replica, .. }
-            | LinkEvent::Disconnected { replica, .. }
-            | LinkEvent::Replies { replica, .. }
-            | LinkEvent::Fetched { replica, .. }
-            | LinkEvent::FetchedOlder { replica, .. } => *replica,
-        };
+    fn on_link(&mut self, replica: usize, event: LinkEvent) {
         if self.links.len() <= replica {
             self.links.resize_with(replica + 1, ReplicaLink::default);
         }
@@ -332,21 +325,21 @@ impl Task {
             Role::Standby | Role::Recovering => None,
         };
         match event {
-            LinkEvent::Connected { connection, .. } => {
+            LinkEvent::Connected(connection) => {
                 if link.on_connected(connection)
                     && let Some(owner) = owner
                 {
                     owner.on_connected(replica, link);
                 }
             }
-            LinkEvent::Disconnected { id, .. } => {
+            LinkEvent::Disconnected(id) => {
                 if link.on_disconnected(id)
                     && let Some(owner) = owner
                 {
                     owner.log_mut().on_disconnected(replica);
                 }
             }
-            LinkEvent::Replies { id, replies, .. } => {
+            LinkEvent::Replies(id, replies) => {
                 if link.id() != Some(id) {
                     return;
                 }
@@ -359,7 +352,6 @@ impl Task {
                 epoch,
                 entries,
                 trimmed,
-                ..
             } => {
                 link.is_fetching = false;
                 if let Some(owner) = owner.take_if(|owner| owner.epoch() == epoch) {
@@ -370,7 +362,6 @@ impl Task {
                 epoch,
                 positions,
                 trimmed,
-                ..
             } => {
                 link.is_fetching = false;
                 if let Some(owner) = owner.take_if(|owner| owner.epoch() == epoch) {

@@ -49,7 +49,7 @@ impl OwnerLog {
     pub(in crate::stream) fn catch_up(
         &mut self,
         links: &mut [ReplicaLink],
-        events: &mpsc::Sender<LinkEvent>,
+        events: &mpsc::Sender<(usize, LinkEvent)>,
     ) {
         let now = Instant::now();
         for (replica, link) in links.iter_mut().enumerate() {
@@ -133,7 +133,7 @@ impl OwnerLog {
     }
 }
 
-async fn fetch(fetch: Fetch, events: mpsc::Sender<LinkEvent>) {
+async fn fetch(fetch: Fetch, events: mpsc::Sender<(usize, LinkEvent)>) {
     let one_append = fetch.ctx.config.append_batch_bytes;
     let max_bytes = one_append.saturating_mul(MAX_APPENDS).min(MAX_BYTES);
     let max_bytes = max_bytes.max(one_append);
@@ -154,14 +154,12 @@ async fn fetch(fetch: Fetch, events: mpsc::Sender<LinkEvent>) {
         trimmed = trimmed_everywhere(&fetch, fetch.from).await;
         tokio::time::sleep(FETCH_PAUSE).await;
     }
-    let (replica, epoch) = (fetch.replica, fetch.epoch);
     let event = LinkEvent::Fetched {
-        replica,
-        epoch,
+        epoch: fetch.epoch,
         entries,
         trimmed,
     };
-    let _ = events.send(event).await;
+    let _ = events.send((fetch.replica, event)).await;
 }
 
 async fn read_some(fetch: &Fetch, source: usize, max_bytes: usize) -> Result<Vec<Entry>, Status> {
@@ -192,7 +190,7 @@ async fn trimmed_everywhere(fetch: &Fetch, from: Lsn) -> Option<LogBase> {
     later.min_by_key(|base| base.position.lsn)
 }
 
-async fn fetch_older(fetch: Fetch, events: mpsc::Sender<LinkEvent>) {
+async fn fetch_older(fetch: Fetch, events: mpsc::Sender<(usize, LinkEvent)>) {
     tracing::trace!(target: PATHS, path = "older-positions");
     let (mut positions, mut trimmed) = (Vec::new(), None);
     for source in fetch.sources.clone() {
@@ -211,14 +209,12 @@ async fn fetch_older(fetch: Fetch, events: mpsc::Sender<LinkEvent>) {
         }
         tokio::time::sleep(FETCH_PAUSE).await;
     }
-    let (replica, epoch) = (fetch.replica, fetch.epoch);
     let event = LinkEvent::FetchedOlder {
-        replica,
-        epoch,
+        epoch: fetch.epoch,
         positions,
         trimmed,
     };
-    let _ = events.send(event).await;
+    let _ = events.send((fetch.replica, event)).await;
 }
 
 /// Reads positions; also the base of the source's log, if these are the first entries that it has.

@@ -11,7 +11,6 @@ mod handover;
 mod inherited_bars;
 mod journal_move;
 mod lease_keeper;
-mod lease_queue;
 mod placement;
 
 use std::time::Duration;
@@ -23,7 +22,6 @@ pub(super) use handover::{Goal, Handover, Transfer};
 pub(super) use inherited_bars::InheritedBars;
 pub(super) use journal_move::JournalMove;
 pub(super) use lease_keeper::LeaseKeeper;
-pub(super) use lease_queue::LeaseQueue;
 pub(super) use placement::Placement;
 
 use crate::takeover::FencePlan;

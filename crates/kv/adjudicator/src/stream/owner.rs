@@ -52,12 +52,13 @@ use tokio::time::Instant;
 use super::calls::PendingCalls;
 use super::closing::Closing;
 use super::cross::{NamedMaps, OpenVotes, ParkedCommits, PendingCommits};
-use super::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
+use super::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, Lifecycle, Phase};
 use super::log::OwnerLog;
 use super::parked::ParkedRequests;
 use super::pending_answers::PendingAnswers;
 use super::replica_link::ReplicaLink;
 use crate::context::Context;
+use crate::request::{Question, Work};
 
 /// Added to waits for a clock's reading: a timer that fires too early would fire again and again.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(1);
@@ -79,7 +80,11 @@ pub(super) struct Owner {
     lifecycle: Lifecycle,
     moving: JournalMove,
     lease: LeaseKeeper,
-    lease_queue: LeaseQueue,
+    /// The commit or lock request that was read when the lease had run out. Later ones stay in the
+    /// stream's queue.
+    unleased_work: Option<Work>,
+    /// The questions that wait until the lease is renewed.
+    unleased_questions: Vec<Question>,
     closing: Closing,
     pending: PendingCommits,
     votes: OpenVotes,

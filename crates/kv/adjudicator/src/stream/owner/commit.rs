@@ -24,7 +24,7 @@ impl Owner {
         match self.phase() {
             // No sender can know its epoch yet: they are refused.
             Phase::Opening => true,
-            Phase::Serving if !self.lease_queue.has_commit() && self.has_room() => true,
+            Phase::Serving if self.unleased_work.is_none() && self.has_room() => true,
             _ => self.ends_waits(),
         }
     }
@@ -59,7 +59,9 @@ impl Owner {
 
     /// Whether any request waits for the journal.
     pub(super) fn has_waiting(&self) -> bool {
-        !self.lease_queue.is_empty() || self.answers.len() > self.lease.in_flight()
+        self.unleased_work.is_some()
+            || !self.unleased_questions.is_empty()
+            || self.answers.len() > self.lease.in_flight()
     }
 
     /// Answers every request that waits for a journal that does not answer.
@@ -68,12 +70,7 @@ impl Owner {
             return;
         }
         self.answers.abandon();
-        if let Some(work) = self.lease_queue.take_commit() {
-            work.refuse(not_ready("the journal does not answer"));
-        }
-        for question in self.lease_queue.take_questions() {
-            question.not_owner(self.stream.0, None);
-        }
+        self.refuse_unleased(not_ready("the journal does not answer"));
     }
 
     /// A request of a query processor. The answer comes later unless it is refused now.
@@ -92,7 +89,7 @@ impl Owner {
             self.carry_out(work, now);
         } else {
             // The renewal begins with the next step. Requests behind this one stay in the queue.
-            self.lease_queue.set_commit(work);
+            self.unleased_work = Some(work);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use meridian_clock::Interval;
 use meridian_protocol::events;
+use meridian_rpc::internal::Refused;
 use meridian_types::{Lsn, Timestamp};
 use tokio::time::Instant;
 
@@ -58,12 +59,12 @@ impl Owner {
 
     /// The lease was renewed: carries out the request that waited for it.
     pub(super) fn decide_waiting(&mut self) {
-        if !self.is_serving() || !self.lease_queue.has_commit() {
+        if !self.is_serving() || self.unleased_work.is_none() {
             return;
         }
         let now = self.ctx.now();
         if self.adjudication.is_deciding(now)
-            && let Some(work) = self.lease_queue.take_commit()
+            && let Some(work) = self.unleased_work.take()
         {
             self.carry_out(work, now);
         }
@@ -71,11 +72,21 @@ impl Owner {
 
     /// The lease was renewed: answers the questions that waited for it.
     pub(super) fn answer_waiting_questions(&mut self) {
-        if !self.lease_queue.has_questions() || !self.adjudication.is_deciding(self.ctx.now()) {
+        if self.unleased_questions.is_empty() || !self.adjudication.is_deciding(self.ctx.now()) {
             return;
         }
-        for question in self.lease_queue.take_questions() {
+        for question in std::mem::take(&mut self.unleased_questions) {
             self.on_question(question);
+        }
+    }
+
+    /// Sends away the requests that wait until the lease is renewed.
+    pub(super) fn refuse_unleased(&mut self, refused: Refused) {
+        if let Some(work) = self.unleased_work.take() {
+            work.refuse(refused);
+        }
+        for question in self.unleased_questions.drain(..) {
+            question.not_owner(self.stream.0, None);
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::records;
 use crate::stream::calls::PendingCalls;
 use crate::stream::closing::Closing;
 use crate::stream::cross::{NamedMaps, OpenVotes, ParkedCommits, PendingCommits, other_streams};
-use crate::stream::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
+use crate::stream::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, Lifecycle, Phase};
 use crate::stream::log::OwnerLog;
 use crate::stream::parked::ParkedRequests;
 use crate::stream::pending_answers::PendingAnswers;
@@ -149,7 +149,8 @@ impl Owner {
             lifecycle: Lifecycle::new(recovered.sealed),
             moving,
             lease: LeaseKeeper::new(policy, lease_end, now),
-            lease_queue: LeaseQueue::default(),
+            unleased_work: None,
+            unleased_questions: Vec::new(),
             closing: Closing::new(ctx.clone(), stream, now),
             pending: PendingCommits::default(),
             parked_commits: ParkedCommits::default(),

@@ -5,6 +5,9 @@ use meridian_rpc::internal::LocateResponse;
 use super::Owner;
 use crate::request::Question;
 
+/// Questions that may wait until the lease is renewed.
+const MAX_UNLEASED: usize = 1_024;
+
 impl Owner {
     /// Any request that is not a commit, while the owner serves.
     pub(in crate::stream) fn on_question(&mut self, question: Question) {
@@ -12,8 +15,9 @@ impl Owner {
             // An owner that cannot renew its lease must not be found for ever.
             Question::Locate(_) | Question::CloseThrough(..) if self.waits_for_lease(&question) => {
                 self.note_use(self.ctx.now());
-                if let Some(question) = self.lease_queue.add_question(question) {
-                    question.not_owner(self.stream.0, None);
+                match self.unleased_questions.len() < MAX_UNLEASED {
+                    true => self.unleased_questions.push(question),
+                    false => question.not_owner(self.stream.0, None),
                 }
             }
             Question::Locate(reply) => drop(reply.send(LocateResponse {

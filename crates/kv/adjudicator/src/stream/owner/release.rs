@@ -114,12 +114,7 @@ impl Owner {
         self.abort_all_pending();
         self.send_outbox();
         self.closing.drop_waiting();
-        if let Some(work) = self.lease_queue.take_commit() {
-            work.refuse(wrong_epoch(None));
-        }
-        for question in self.lease_queue.take_questions() {
-            question.not_owner(self.stream.0, None);
-        }
+        self.refuse_unleased(wrong_epoch(None));
     }
 
     fn log_stopped(&self) {

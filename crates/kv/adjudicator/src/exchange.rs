@@ -83,7 +83,14 @@ impl Exchange {
         }
         let (sender, queue) = mpsc::channel(QUEUE_MESSAGES);
         queues.insert(node.clone(), sender);
-        Some(run(self.env.clone(), node.clone(), queue, stop.clone()))
+        let (link, stop) = (run(self.env.clone(), node.clone(), queue), stop.clone());
+        Some(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = link => {}
+            }
+        })
     }
 }
 
@@ -112,37 +119,20 @@ pub(crate) fn deliver(registry: &Registry, message: ExchangeMessage) -> bool {
     }
 }
 
-async fn run(env: Env, node: NodeName, mut queue: mpsc::Receiver<ExchangeMessage>, stop: CancellationToken) {
+async fn run(env: Env, node: NodeName, mut queue: mpsc::Receiver<ExchangeMessage>) {
     let mut rng = env.rng();
     let first_pauses = Backoff::half_jitter(FIRST_PAUSE, LONGEST_PAUSE);
     let mut pauses = first_pauses.clone();
-    loop {
-        let first = tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            first = queue.recv() => first,
-        };
-        let Some(first) = first else {
-            return;
-        };
+    while let Some(first) = queue.recv().await {
         let began = Instant::now();
-        let ended = tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            ended = serve(&env, &node, first, &mut queue) => ended,
-        };
-        let Some(why) = ended else {
+        let Some(why) = serve(&env, &node, first, &mut queue).await else {
             return;
         };
         tracing::debug!(%node, why, "the link to another adjudicator ended");
         if began.elapsed() > LONGEST_PAUSE {
             pauses = first_pauses.clone();
         }
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(pauses.next(&mut rng)) => {}
-        }
+        tokio::time::sleep(pauses.next(&mut rng)).await;
     }
 }
 

@@ -114,7 +114,7 @@ pub fn start(
         if journals.is_empty() {
             return Err(ConfigError::NoJournals.into());
         }
-        let registry = Arc::new(Registry::new());
+        let registry = Arc::new(Registry::default());
         let ctx = Arc::new(Context {
             owners: Owners::new(env.network.clone(), map.clone()),
             committed,

@@ -84,30 +84,21 @@ pub(crate) struct StreamHandle {
 }
 
 /// The streams and connections of this process.
+#[derive(Default)]
 pub(crate) struct Registry {
     inner: Mutex<Inner>,
 }
 
+#[derive(Default)]
 struct Inner {
     streams: BTreeMap<StreamId, Arc<StreamHandle>>,
     connections: Vec<Option<Connection>>,
-    next_id: u64,
+    last_id: u64,
     /// A majority of the journal nodes has reported how far the logs reach.
     knows_logs: bool,
 }
 
 impl Registry {
-    pub(crate) fn new() -> Self {
-        Self {
-            inner: Mutex::new(Inner {
-                streams: BTreeMap::new(),
-                connections: Vec::new(),
-                next_id: 1,
-                knows_logs: false,
-            }),
-        }
-    }
-
     pub(crate) fn stream(&self, stream: StreamId) -> Option<Arc<StreamHandle>> {
         self.inner.lock().streams.get(&stream).cloned()
     }
@@ -169,9 +160,8 @@ impl Registry {
     /// A number for a new connection.
     pub(crate) fn next_connection(&self) -> ConnectionId {
         let mut inner = self.inner.lock();
-        let id = ConnectionId(inner.next_id);
-        inner.next_id += 1;
-        id
+        inner.last_id += 1;
+        ConnectionId(inner.last_id)
     }
 
     /// Notes that a connection opened or closed. Returns the streams to notify.

@@ -25,6 +25,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::context::Context;
+use crate::journals::GRACE;
 use crate::log_ahead::time_until;
 use crate::request::KnownOwner;
 
@@ -84,7 +85,7 @@ pub(crate) async fn locate_or_take_over(
 ) -> Verdict {
     // Only the probes find an owner that journal nodes hear, but that nobody can call (R39).
     ctx.env.network.activity().note();
-    let Some(first) = Survey::take(&ctx, stream).await else {
+    let Some(first) = Survey::take(&ctx, stream, GRACE).await else {
         return no_majority();
     };
     if let Some(owner) = first.live_owner(&ctx, stream).await {
@@ -105,7 +106,7 @@ pub(crate) async fn locate_or_take_over(
         rng.random_range(0..=ctx.config.takeover_delay_ms * 1_000),
     ))
     .await;
-    let Some(second) = Survey::take(&ctx, stream).await else {
+    let Some(second) = Survey::take(&ctx, stream, GRACE).await else {
         return no_majority();
     };
     if second.promised() > first.promised() {
@@ -169,7 +170,8 @@ pub(crate) async fn consider_fencing_again(
     current: Epoch,
     refusing: Vec<usize>,
 ) -> Verdict {
-    let Some(survey) = Survey::take_patiently(&ctx, stream).await else {
+    // Replicas that are far away get time to answer as well.
+    let Some(survey) = Survey::take(&ctx, stream, ctx.config.call_timeout()).await else {
         return Verdict::KeepEpoch;
     };
     let highest = survey.promised();

@@ -11,7 +11,7 @@ use meridian_rpc::timeout::answer_within;
 use meridian_types::{DiskId, Epoch, NodeName, Position, StreamId, Timestamp, millis};
 
 use crate::context::Context;
-use crate::journals::{self, Canvass, GRACE};
+use crate::journals::{self, Canvass};
 use crate::request::KnownOwner;
 
 /// What a candidate knows about the replicas before it fences.
@@ -49,18 +49,9 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Asks all replicas, and waits only briefly once the nearest majority has answered. `None`
-    /// when no majority answered.
-    pub(super) async fn take(ctx: &Context, stream: StreamId) -> Option<Self> {
-        Self::take_within(ctx, stream, GRACE).await
-    }
-
-    /// [`Self::take`], but replicas that are far away have time to answer as well.
-    pub(super) async fn take_patiently(ctx: &Context, stream: StreamId) -> Option<Self> {
-        Self::take_within(ctx, stream, ctx.config.call_timeout()).await
-    }
-
-    async fn take_within(ctx: &Context, stream: StreamId, grace: Duration) -> Option<Self> {
+    /// Asks all replicas, and waits no longer than `grace` once the nearest majority has answered.
+    /// `None` when no majority answered.
+    pub(super) async fn take(ctx: &Context, stream: StreamId, grace: Duration) -> Option<Self> {
         let heard = journals::states(ctx, stream, grace).await;
         let has_quorum = heard.has_quorum();
         let Canvass { answers, voters, .. } = heard;

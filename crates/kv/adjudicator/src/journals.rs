@@ -163,17 +163,9 @@ pub(crate) async fn states(ctx: &Context, stream: StreamId, grace: Duration) -> 
     canvass(ctx, stream, |replica| state(ctx, replica, stream), grace).await
 }
 
-/// Waits for all calls, but no longer than `grace` after `enough` of them have returned an answer
-/// that `counts`. The answers are in the order of the calls.
-pub(crate) async fn gather<T, F>(
-    calls: Vec<F>,
-    counts: impl Fn(&T) -> bool,
-    enough: usize,
-    grace: Duration,
-) -> Vec<Option<T>>
-where
-    F: Future<Output = Option<T>>,
-{
+/// Waits for all calls, but no longer than [`GRACE`] after `enough` of them have returned an
+/// answer. The answers are in the order of the calls.
+pub(crate) async fn gather<T, F: Future<Output = Option<T>>>(calls: Vec<F>, enough: usize) -> Vec<Option<T>> {
     let mut answers: Vec<Option<T>> = calls.iter().map(|_| None).collect();
     let numbered = |(index, call): (usize, F)| async move { (index, call.await) };
     let mut open: FuturesUnordered<_> = calls.into_iter().enumerate().map(numbered).collect();
@@ -189,12 +181,12 @@ where
         let Some((index, answer)) = next else {
             return answers;
         };
-        answered += usize::from(answer.as_ref().is_some_and(&counts));
+        answered += usize::from(answer.is_some());
         if let Some(slot) = answers.get_mut(index) {
             *slot = answer;
         }
         if answered >= enough && until.is_none() {
-            until = Some(Instant::now() + grace);
+            until = Some(Instant::now() + GRACE);
         }
     }
 }
@@ -205,19 +197,19 @@ mod tests {
 
     use super::gather;
 
-    /// Gathers a near answer of 1, a near answer of 0 and a far answer of 3.
-    async fn gathered(counts: impl Fn(&u32) -> bool) -> Vec<Option<u32>> {
+    /// Gathers a near answer of 1, the near result `second` and a far answer of 3.
+    async fn gathered(second: Option<u32>) -> Vec<Option<u32>> {
         let call = |(delay, answer)| async move {
             tokio::time::sleep(Duration::from_millis(delay)).await;
-            Some(answer)
+            answer
         };
-        let calls = [(1, 1), (2, 0), (120, 3)].map(call);
-        gather(calls.into(), counts, 2, Duration::from_millis(50)).await
+        let calls = [(1, Some(1)), (2, second), (120, Some(3))].map(call);
+        gather(calls.into(), 2).await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_answers_that_count_end_the_wait() {
-        assert_eq!(gathered(|_| true).await, [Some(1), Some(0), None]);
-        assert_eq!(gathered(|answer| *answer > 0).await, [Some(1), Some(0), Some(3)]);
+    async fn only_answers_end_the_wait() {
+        assert_eq!(gathered(Some(0)).await, [Some(1), Some(0), None]);
+        assert_eq!(gathered(None).await, [Some(1), None, Some(3)]);
     }
 }

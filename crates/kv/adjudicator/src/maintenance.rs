@@ -22,7 +22,7 @@ use meridian_types::{NodeName, StreamId};
 use tokio::time::sleep;
 
 use crate::context::Context;
-use crate::journals::{self, GRACE};
+use crate::journals::{self};
 use crate::registry::Registry;
 use crate::takeover::reaches;
 
@@ -205,7 +205,7 @@ async fn ask(ctx: &Context, streams: BTreeSet<StreamId>, enough: usize) -> Answe
     for replica in &journals {
         calls.push(journals::ask_state(ctx, *replica, request.clone()));
     }
-    let answers = journals::gather(calls, |_| true, enough, GRACE).await;
+    let answers = journals::gather(calls, enough).await;
     let answers = journals.into_iter().zip(answers);
     let answers: Answers = answers
         .filter_map(|(replica, answer)| Some((replica, answer?)))

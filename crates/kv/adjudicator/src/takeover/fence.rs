@@ -78,7 +78,7 @@ fn note(ctx: &Context, round: &mut FenceRound, replica: usize, answer: &FenceRes
 /// Asks the replicas that answered whether they still hold the promise, on the same disk.
 async fn confirm(ctx: &Context, stream: StreamId, round: &mut FenceRound, open: Vec<usize>) {
     let calls = open.iter().map(|replica| journals::state(ctx, *replica, stream));
-    let answers = journals::gather(calls.collect(), |_| true, open.len(), GRACE).await;
+    let answers = journals::gather(calls.collect(), open.len()).await;
     for (replica, answer) in open.iter().zip(answers) {
         let Some(answer) = answer else { continue };
         let promised = answer

@@ -17,6 +17,7 @@ use meridian_rpc::v1::{
 };
 use meridian_rpc::{KvError, convert};
 use meridian_types::CommitToken;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -99,6 +100,16 @@ impl KvService {
             token: Some(txn.token().into()),
         }))
     }
+
+    /// Finds the transaction of a call that reads, and admits the call.
+    fn admit<T>(
+        &self,
+        call: &Request<T>,
+        handle: &[u8],
+    ) -> KvResult<(Arc<Txn>, Instant, OwnedSemaphorePermit)> {
+        let txn = self.0.find(handle, call.extensions())?;
+        Ok((txn, call_deadline(call.metadata()), self.0.admit()?))
+    }
 }
 
 /// The pages of a unary scan. Each is read when the client has room for it.
@@ -162,15 +173,8 @@ impl Kv for KvService {
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        let deadline = call_deadline(request.metadata());
-        let (_, extensions, request) = request.into_parts();
-        let GetRequest {
-            transaction,
-            key,
-            for_update,
-        } = request;
-        let txn = self.0.find(&transaction, &extensions)?;
-        let _permit = self.0.admit()?;
+        let (txn, deadline, _permit) = self.admit(&request, &request.get_ref().transaction)?;
+        let GetRequest { key, for_update, .. } = request.into_inner();
         let issued = txn.issue_get(vec![key], for_update)?;
         Ok(Response::new(issued.run_one(&self.0, deadline).await?))
     }
@@ -179,15 +183,8 @@ impl Kv for KvService {
         &self,
         request: Request<BatchGetRequest>,
     ) -> Result<Response<BatchGetResponse>, Status> {
-        let deadline = call_deadline(request.metadata());
-        let (_, extensions, request) = request.into_parts();
-        let BatchGetRequest {
-            transaction,
-            keys,
-            for_update,
-        } = request;
-        let txn = self.0.find(&transaction, &extensions)?;
-        let _permit = self.0.admit()?;
+        let (txn, deadline, _permit) = self.admit(&request, &request.get_ref().transaction)?;
+        let BatchGetRequest { keys, for_update, .. } = request.into_inner();
         let issued = txn.issue_get(keys, for_update)?;
         Ok(Response::new(issued.run_batch(&self.0, deadline).await?))
     }
@@ -221,10 +218,8 @@ impl Kv for KvService {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        let deadline = call_deadline(request.metadata());
-        let (_, extensions, request) = request.into_parts();
-        let txn = self.0.find(&request.transaction, &extensions)?;
-        let _permit = self.0.admit()?;
+        let (txn, deadline, _permit) = self.admit(&request, &request.get_ref().transaction)?;
+        let request = request.into_inner();
         let deleted = self
             .0
             .delete_range(&txn, delete_range_spec(request)?, deadline)
@@ -242,19 +237,15 @@ impl Kv for KvService {
     }
 
     async fn atomic(&self, request: Request<AtomicRequest>) -> Result<Response<AtomicResponse>, Status> {
-        let deadline = call_deadline(request.metadata());
-        let (_, extensions, request) = request.into_parts();
-        let txn = self.0.find(&request.transaction, &extensions)?;
-        let _permit = self.0.admit()?;
+        let (txn, deadline, _permit) = self.admit(&request, &request.get_ref().transaction)?;
+        let request = request.into_inner();
         txn.run_atomic(&self.0, Atomic::new(request)?, deadline).await?;
         Ok(Response::new(AtomicResponse {}))
     }
 
     async fn expire(&self, request: Request<ExpireRequest>) -> Result<Response<ExpireResponse>, Status> {
-        let deadline = call_deadline(request.metadata());
-        let (_, extensions, request) = request.into_parts();
-        let txn = self.0.find(&request.transaction, &extensions)?;
-        let _permit = self.0.admit()?;
+        let (txn, deadline, _permit) = self.admit(&request, &request.get_ref().transaction)?;
+        let request = request.into_inner();
         self.0.expire(&txn, &[request], deadline).await?;
         Ok(Response::new(ExpireResponse {}))
     }

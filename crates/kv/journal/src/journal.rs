@@ -96,6 +96,7 @@ pub struct Journal {
     pub stall: StallDetector,
 }
 
+#[derive(Default)]
 struct JournalState {
     streams: BTreeMap<StreamId, Stream>,
     /// Records to be written: one batch for each element of `pending` that the writer has not taken
@@ -123,8 +124,9 @@ struct JournalState {
     figures: Figures,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Phase {
+    #[default]
     Serving,
     Closing,
     /// The disk holds commits that the cluster has lost (R40).
@@ -226,22 +228,10 @@ impl Journal {
             clock,
             state: Mutex::new(JournalState {
                 streams,
-                queue: VecDeque::new(),
-                pending: VecDeque::new(),
-                connections: BTreeMap::new(),
-                next_connection: 0,
-                closed_timestamps: RecentClosures::default(),
                 commits,
                 checkpoints: Checkpoints::new(&config.storage_nodes),
-                holds: archive::Holds::default(),
-                slots: slots::SlotHolds::default(),
-                members: members::KnownMembers::default(),
                 end,
-                is_roll_due: false,
-                trimmed_histories: BTreeMap::new(),
-                verdicts: BTreeMap::new(),
-                phase: Phase::Serving,
-                figures: Figures::default(),
+                ..JournalState::default()
             }),
             config,
             work: Condvar::new(),

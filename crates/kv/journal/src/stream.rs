@@ -30,6 +30,7 @@ pub use tail::Tail;
 use crate::wal::Location;
 
 /// One stream at this node.
+#[derive(Default)]
 pub struct Stream {
     /// The promise, the entries and the committed lsn.
     pub log: ReplicaLog,
@@ -148,16 +149,7 @@ impl Stream {
     pub fn new(log: ReplicaLog) -> Self {
         Self {
             log,
-            index: Index::default(),
-            tail: Tail::default(),
-            large: LargeEntries::default(),
-            summary: RecoveredLog::default(),
-            persisted: (Epoch(0), Position::START),
-            acked: None,
-            lease: None,
-            owner: OwnerInfo::default(),
-            replaced: ReplacedEntries::default(),
-            durable: DurableState::default(),
+            ..Self::default()
         }
     }
 

@@ -19,7 +19,6 @@ mod runs;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
@@ -146,7 +145,7 @@ const MAX_SPANS: usize = 512;
 /// Invariant: `by_time` holds exactly the keys of `by_key`, each under the newest timestamp and the
 /// number of its entry, and `in_order` holds the same keys. Every evicted write is in `summary` or
 /// has a timestamp `<= oldest_start`. A key may also be in `runs`: the newer write counts.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct RecentWrites {
     /// Hashed, because nearly all lookups are for single keys.
     by_key: ByKey,
@@ -163,26 +162,6 @@ pub struct RecentWrites {
     summary: Summary,
     /// Older starts are refused, whatever their keys.
     oldest_start: Timestamp,
-}
-
-impl Hash for RecentWrites {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self {
-            by_key,
-            in_order,
-            by_time,
-            created,
-            runs,
-            holds,
-            deletions,
-            size_bytes,
-            limit_bytes,
-            summary,
-            oldest_start,
-        } = self;
-        (by_key, in_order, by_time, created, runs, holds, deletions).hash(state);
-        (size_bytes, limit_bytes, summary, oldest_start).hash(state);
-    }
 }
 
 impl RecentWrites {

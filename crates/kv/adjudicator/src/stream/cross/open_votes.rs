@@ -36,6 +36,7 @@ pub(in crate::stream) struct OutcomeQuestion {
 }
 
 /// The votes of one owner that wait for outcomes.
+#[derive(Default)]
 pub(in crate::stream) struct OpenVotes {
     by_attempt: BTreeMap<Attempt, OpenVote>,
     /// How long to wait for a home before asking it.
@@ -52,12 +53,8 @@ pub(in crate::stream) struct OpenVotes {
 impl OpenVotes {
     pub(in crate::stream) fn new(outcome_timeout: Duration) -> Self {
         Self {
-            by_attempt: BTreeMap::new(),
             outcome_timeout,
-            questions: Deadlines::default(),
-            asking: 0,
-            drain: None,
-            round_trips: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

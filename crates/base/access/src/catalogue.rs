@@ -13,7 +13,7 @@ use meridian_rpc::internal::{AccessRecord, Removal, StoredUser};
 use meridian_rpc::v1::change_access_request::Change;
 use meridian_rpc::v1::permission::Action;
 use meridian_rpc::v1::{Grant, Permission, Role, User, grant};
-use meridian_types::{KeyRange, Timestamp};
+use meridian_types::{KeyRange, KeySet, Timestamp};
 use prost::Message;
 
 use self::definitions::Extension;
@@ -91,8 +91,8 @@ pub struct NewKey {
 /// What one user may do, with the permissions of all roles.
 #[derive(Clone, Default)]
 pub struct Account {
-    read: Vec<KeyRange>,
-    write: Vec<KeyRange>,
+    read: KeySet,
+    write: KeySet,
     has_status: bool,
     has_archive: bool,
     is_admin: bool,
@@ -117,44 +117,44 @@ impl std::fmt::Debug for Account {
 
 impl Account {
     fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
-        let mut account = Self::default();
+        let (mut account, mut read, mut write) = (Self::default(), Vec::new(), Vec::new());
         for permission in permissions {
             match permission.action() {
-                Action::Read => account.read.push(keys(permission)),
-                Action::Write => account.write.push(keys(permission)),
+                Action::Read => read.push(keys(permission)),
+                Action::Write => write.push(keys(permission)),
                 Action::Status => account.has_status = true,
                 Action::Admin => account.is_admin = true,
                 Action::Archive => {
                     account.has_archive = true;
-                    account.read.push(KeyRange::all());
+                    read.push(KeyRange::all());
                 }
                 // Granted by a newer version.
                 Action::Unspecified => {}
             }
         }
-        merge(&mut account.read);
-        merge(&mut account.write);
+        account.read = read.into_iter().collect();
+        account.write = write.into_iter().collect();
         account
     }
 
     /// Whether the user may read all of these keys.
     pub fn may_read(&self, range: &KeyRange) -> bool {
-        covers(&self.read, range)
+        self.read.includes(range)
     }
 
     /// Whether the user may write all of these keys.
     pub fn may_write(&self, range: &KeyRange) -> bool {
-        covers(&self.write, range)
+        self.write.includes(range)
     }
 
     /// Whether the user may read this key.
     pub fn may_read_key(&self, key: &[u8]) -> bool {
-        self.read.iter().any(|range| range.contains(key))
+        self.read.contains(key)
     }
 
     /// Whether the user may write this key.
     pub fn may_write_key(&self, key: &[u8]) -> bool {
-        self.write.iter().any(|range| range.contains(key))
+        self.write.contains(key)
     }
 
     /// Whether the user may write any key.
@@ -193,28 +193,6 @@ impl Account {
 /// The keys of a permission.
 fn keys(permission: &Permission) -> KeyRange {
     range_from_bytes(permission.start.clone(), permission.end.clone())
-}
-
-/// Joins ranges that overlap or touch, so that a scan across several grants needs to look at one.
-fn merge(ranges: &mut Vec<KeyRange>) {
-    ranges.sort_by(|a, b| a.start.cmp(&b.start));
-    let mut merged: Vec<KeyRange> = Vec::with_capacity(ranges.len());
-    for range in ranges.drain(..).filter(|range| !range.is_empty()) {
-        match merged.last_mut() {
-            Some(last) if last.end.as_ref().is_none_or(|end| range.start <= *end) => {
-                last.end = match (last.end.take(), range.end) {
-                    (Some(a), Some(b)) => Some(a.max(b)),
-                    _ => None,
-                };
-            }
-            _ => merged.push(range),
-        }
-    }
-    *ranges = merged;
-}
-
-fn covers(merged: &[KeyRange], range: &KeyRange) -> bool {
-    range.is_empty() || merged.iter().any(|granted| granted.includes(range))
 }
 
 fn permission(action: Action) -> Permission {

@@ -55,10 +55,11 @@ impl Journal {
     /// Of the meta stream, begins with the newest range map: each map is whole, and a cluster may
     /// have had thousands.
     pub fn read_committed(&self, stream: StreamId, after: Lsn, budget: usize) -> Result<Fetched, KvError> {
-        self.fetch(stream, Detail::Whole, budget, |state| {
+        let mut trimmed = None;
+        let entries = self.fetch(stream, Detail::Whole, budget, |state| {
             state.check_serving()?;
             let Some(found) = state.streams.get(&stream) else {
-                return Ok(Ok(Vec::new()));
+                return Ok(Vec::new());
             };
             let mut after = after;
             if stream == StreamId::META {
@@ -66,15 +67,17 @@ impl Journal {
                 let before_map = found.index.newest_map(committed).map(|map| Lsn(map.0 - 1));
                 after = after.max(before_map.unwrap_or(found.index.base().position.lsn));
             }
-            if let Some(base) = found.base().filter(|base| after < base.position.lsn) {
-                return Ok(Err(base));
+            trimmed = found.base().filter(|base| after < base.position.lsn);
+            if trimmed.is_some() {
+                return Ok(Vec::new());
             }
             let end = match is_broken(Rule::FeedCommitted) {
                 true => found.log.last().lsn,
                 false => found.log.committed(),
             };
-            Ok(Ok(plan(found, after.next(), end, Detail::Whole, budget)))
-        })
+            Ok(plan(found, after.next(), end, Detail::Whole, budget))
+        })?;
+        Ok(trimmed.map_or(Fetched::Entries(entries), Fetched::Trimmed))
     }
 
     /// Finds the range of a read that ends at `to`, or at the end of the log. Fails if the log does
@@ -123,29 +126,21 @@ impl Journal {
         detail: Detail,
         budget: usize,
     ) -> Result<Vec<Entry>, KvError> {
-        let fetched = self.fetch(stream, detail, budget, |state| {
+        self.fetch(stream, detail, budget, |state| {
             state.check_serving()?;
             let found = found(state, stream, to)?;
-            Ok(Ok(plan(found, from, to.lsn, detail, budget)))
-        })?;
-        match fetched {
-            Fetched::Entries(entries) => Ok(entries),
-            Fetched::Trimmed(_) => Ok(Vec::new()),
-        }
+            Ok(plan(found, from, to.lsn, detail, budget))
+        })
     }
 
     /// Reads the next entries after `after` and up to `to`, also in quarantine.
     pub fn read_to_keep(&self, stream: StreamId, after: Lsn, to: Position) -> Result<Vec<Entry>, KvError> {
         let budget = self.config.batch_bytes;
-        let fetched = self.fetch(stream, Detail::Whole, budget, |state| {
+        self.fetch(stream, Detail::Whole, budget, |state| {
             let found = found(state, stream, to)?;
             let from = after.max(found.log.base().lsn).next();
-            Ok(Ok(plan(found, from, to.lsn, Detail::Whole, budget)))
-        })?;
-        match fetched {
-            Fetched::Entries(entries) => Ok(entries),
-            Fetched::Trimmed(_) => Err(not_held(stream, to)),
-        }
+            Ok(plan(found, from, to.lsn, Detail::Whole, budget))
+        })
     }
 
     /// Reads entries as they are stored, to be copied. An error says what is wrong with the disk.
@@ -182,16 +177,12 @@ impl Journal {
         stream: StreamId,
         detail: Detail,
         budget: usize,
-        find: impl Fn(&JournalState) -> Result<Result<Vec<Wanted>, LogBase>, KvError>,
-    ) -> Result<Fetched, KvError> {
+        mut find: impl FnMut(&JournalState) -> Result<Vec<Wanted>, KvError>,
+    ) -> Result<Vec<Entry>, KvError> {
         loop {
-            let found = find(&self.lock())?;
-            let mut wanted = match found {
-                Ok(wanted) => wanted,
-                Err(base) => return Ok(Fetched::Trimmed(base)),
-            };
+            let mut wanted = find(&self.lock())?;
             match self.get(stream, &mut wanted, detail, budget) {
-                Ok(entries) => return Ok(Fetched::Entries(entries)),
+                Ok(entries) => return Ok(entries),
                 Err(_) if self.has_moved(stream, &wanted) => {}
                 Err(what) => {
                     self.fail(&lost(stream, &what));

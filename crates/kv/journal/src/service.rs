@@ -36,20 +36,9 @@ use crate::journal::Journal;
 /// Serves one journal node.
 #[derive(Clone)]
 pub struct JournalService {
-    journal: Arc<Journal>,
-    divergence: Arc<Divergence>,
-    activity: Activity,
-}
-
-impl JournalService {
-    /// The service of this node.
-    pub fn new(journal: Arc<Journal>, divergence: Arc<Divergence>, activity: Activity) -> Self {
-        Self {
-            journal,
-            divergence,
-            activity,
-        }
-    }
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) divergence: Arc<Divergence>,
+    pub(crate) activity: Activity,
 }
 
 impl Service for JournalService {

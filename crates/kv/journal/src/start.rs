@@ -70,7 +70,11 @@ pub fn start(
         let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
         let upkeep = async { tokio::join!(trimmer.run(), watching).0 };
         let stopped = tokio::spawn(supervise(journal.clone(), writer, upkeep, shutdown));
-        let service = Arc::new(JournalService::new(journal, divergence, activity));
+        let service = Arc::new(JournalService {
+            journal,
+            divergence,
+            activity,
+        });
         Ok(Started { service, stopped })
     })
 }

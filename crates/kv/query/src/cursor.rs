@@ -187,7 +187,7 @@ impl Cursor {
             ScannedPage::default()
         } else {
             let request = self.request(&mut part.keys, reading);
-            let storage = processor.storage();
+            let storage = &processor.storage;
             let page = storage.scan(reading.at, request, reading.deadline, reading.span);
             page.await.map_err(|error| reading.txn.explain_staleness(error))?
         };

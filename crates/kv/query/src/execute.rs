@@ -35,12 +35,6 @@ const TRACE_OVERHEAD: usize = 256 << 10;
 /// Rolls the transaction back when the call ends early, unless its commit was requested.
 pub(crate) struct RollBack(pub(crate) Arc<Txn>);
 
-impl RollBack {
-    pub(crate) fn txn(&self) -> &Arc<Txn> {
-        &self.0
-    }
-}
-
 impl Drop for RollBack {
     fn drop(&mut self) {
         if !self.0.has_ended() {
@@ -256,7 +250,7 @@ impl Processor {
         }
         let before = Timestamp(committed.commit.0 - 1);
         let span = Span::new(None, Kind::Get);
-        let storage = self.storage();
+        let storage = &self.storage;
         let found = Box::pin(storage.get(before, keys, deadline, &span)).await;
         found.is_ok_and(|found| found.iter().map(|found| &found.value).eq(seen))
     }

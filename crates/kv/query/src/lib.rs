@@ -207,7 +207,7 @@ impl Service for QueryService {
             self.processor.feed.open_watches() as u64,
         );
         figures.insert(figure::BYTES_HELD.to_owned(), self.processor.budget.used() as u64);
-        figures.extend(self.processor.storage().figures());
+        figures.extend(self.processor.storage.figures());
         let state = match self.processor.check_ready() {
             Ok(()) => "ready".to_owned(),
             Err(error) => error.to_string(),
@@ -217,7 +217,7 @@ impl Service for QueryService {
             state,
             figures,
             commit_latencies: Some(self.processor.figures.commit_latencies.report()),
-            read_latencies: Some(self.processor.storage().reads.latencies.report()),
+            read_latencies: Some(self.processor.storage.reads.latencies.report()),
             ..ServiceStatus::default()
         }
     }

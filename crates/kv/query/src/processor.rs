@@ -47,7 +47,7 @@ pub(crate) struct Processor {
     pub(crate) config: Config,
     pub(crate) env: Env,
     pub(crate) owners: Owners,
-    storage: StorageNodes,
+    pub(crate) storage: StorageNodes,
     pub(crate) adjudicators: Arc<Adjudicators>,
     /// Which journal entries are committed.
     pub(crate) committed: CommittedWatch,
@@ -134,11 +134,6 @@ impl Processor {
             env,
             config,
         }
-    }
-
-    /// The storage nodes.
-    pub(crate) fn storage(&self) -> &StorageNodes {
-        &self.storage
     }
 
     /// Reads from the storage nodes among the members, whenever they change.

@@ -274,7 +274,7 @@ impl Scan {
         loop {
             while self.ahead.len() < MAX_AHEAD
                 && let Some(next) = (self.ahead.back_mut().unwrap_or(&mut self.cursor))
-                    .split_off(&processor.storage().routes().shards)
+                    .split_off(&processor.storage.routes().shards)
             {
                 self.ahead.push_back(next);
             }

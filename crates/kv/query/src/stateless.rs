@@ -38,10 +38,7 @@ impl Processor {
         check_keys(&keys, &client.rights)?;
         let start = present(self);
         let committed = settle(txn, start);
-        let values = self
-            .storage()
-            .get(start, keys, deadline, &Span::default())
-            .await?;
+        let values = self.storage.get(start, keys, deadline, &Span::default()).await?;
         check_values(&values)?;
         Ok((values, committed))
     }
@@ -60,7 +57,7 @@ impl Processor {
             Some(at) => at,
             None => self.start_now()?,
         };
-        let values = self.storage().get_now(start, keys)?;
+        let values = self.storage.get_now(start, keys)?;
         check_values(&values).ok()?;
         if at.is_none() {
             self.figures.begun.fetch_add(1, Ordering::Relaxed);
@@ -81,7 +78,7 @@ impl Processor {
         check_keys(keys, rights).ok()?;
         let (deadline, span) = (Instant::now() + BRIEF_WAIT, Span::default());
         let values = self
-            .storage()
+            .storage
             .get_as(at, keys.to_vec(), deadline, &span, true)
             .await
             .ok()?;
@@ -117,7 +114,7 @@ impl Processor {
             page_bytes: self.config.page_bytes as u64,
             ..ScanKeys::default()
         };
-        let page = self.storage().scan_now(at, &range, scan)?;
+        let page = self.storage.scan_now(at, &range, scan)?;
         let found = page.evaluated + page.rows.len() as u64;
         Some(ScanPage {
             last: !page.more || spec.limit.is_some_and(|limit| found >= limit),

@@ -20,10 +20,7 @@ impl Processor {
         span: &Span,
     ) -> KvResult<[KeyRange; 2]> {
         let markers = TABLES_MARKERS.map(bytes::Bytes::from_static);
-        let found = self
-            .storage()
-            .get(start, markers.to_vec(), deadline, span)
-            .await?;
+        let found = self.storage.get(start, markers.to_vec(), deadline, span).await?;
         if found.iter().any(|found| found.value.is_some()) {
             return Err(KvError::denied(
                 "keys that begin with the bytes ff 53 belong to SQL tables: change them with SQL",

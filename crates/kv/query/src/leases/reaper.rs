@@ -194,7 +194,7 @@ impl Reaper<'_> {
             let (from, at) = if is_review {
                 (Timestamp::ZERO, self.latest())
             } else {
-                let closed = processor.storage().closed(&all, Instant::now() + IDLE_TICK).await;
+                let closed = processor.storage.closed(&all, Instant::now() + IDLE_TICK).await;
                 let at = closed
                     .unwrap_or_default()
                     .min(self.latest().saturating_sub(IDLE_LAG));

@@ -38,14 +38,14 @@ impl<'a> Stored<'a> {
     /// it does not stop the reaper.
     pub(super) async fn records(&self, keys: Vec<Key>) -> KvResult<Vec<Option<(Record, Timestamp)>>> {
         let keys = keys.into_iter().map(|key| key.0).collect();
-        let (storage, span) = (self.processor.storage(), Span::default());
+        let (storage, span) = (&self.processor.storage, Span::default());
         let found = storage.get(self.at, keys, self.deadline, &span).await?;
         Ok(found.into_iter().map(decode).collect())
     }
 
     /// The first rows of a range, without their values.
     pub(super) async fn list(&self, mut range: KeyRange, limit: usize) -> KvResult<Vec<Row>> {
-        let (storage, span) = (self.processor.storage(), Span::default());
+        let (storage, span) = (&self.processor.storage, Span::default());
         let mut rows = Vec::new();
         while !range.is_empty() && rows.len() < limit {
             let (start, end) = range_to_bytes(range.clone());

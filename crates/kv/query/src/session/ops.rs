@@ -398,7 +398,7 @@ impl Session {
         // The session may end before the first poll.
         let guard = RollBack(txn);
         Box::pin(async move {
-            let txn = guard.txn();
+            let txn = &guard.0;
             if !checks.is_empty() {
                 pipelined(txn, txn.check_since(op.processor(), checks, &writes));
             }

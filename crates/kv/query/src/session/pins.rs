@@ -36,7 +36,7 @@ impl Session {
         let permit = self.processor.admit()?;
         let output = self.output.clone();
         Ok(Box::pin(async move {
-            let pinned = output.processor.storage().pin(pin, deadline).await;
+            let pinned = output.processor.storage.pin(pin, deadline).await;
             drop(permit);
             CompletedOp::standalone(output.answer(id, pinned.map(Reply::Pinned)).await)
         }))

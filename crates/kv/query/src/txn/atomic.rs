@@ -53,7 +53,7 @@ impl Txn {
         let at = self
             .start(&snapshot, processor, KeyRange::all, deadline, &span)
             .await?;
-        let found = processor.storage().get(at, keys, deadline, &span).await?;
+        let found = processor.storage.get(at, keys, deadline, &span).await?;
         Ok(found.into_iter().map(|found| found.value).collect())
     }
 

@@ -58,7 +58,7 @@ impl IssuedChange {
         let at = txn
             .start(&self.snapshot, processor, KeyRange::all, deadline, &span)
             .await?;
-        let storage = processor.storage();
+        let storage = &processor.storage;
         let asked = storage.first_change((self.since, at), (self.keys, self.ranges), deadline, &span);
         Ok(FirstChangeResponse {
             snapshot: txn.snapshot(&self.snapshot, processor),

@@ -206,7 +206,7 @@ impl IssuedGet {
         let mut values = if stored.is_empty() {
             Vec::new()
         } else {
-            let got = processor.storage().get(at, stored, deadline, &self.span).await;
+            let got = processor.storage.get(at, stored, deadline, &self.span).await;
             got.map_err(|error| txn.explain_staleness(error))?
         }
         .into_iter();

@@ -203,12 +203,12 @@ async fn find_closed(
 ) -> Option<Timestamp> {
     let left = || deadline.saturating_duration_since(Instant::now());
     let until = Instant::now() + ALL_SHARDS_TIMEOUT.min(left() / 4);
-    let of_all = processor.storage().closed(&KeyRange::all(), until).await.ok();
+    let of_all = processor.storage.closed(&KeyRange::all(), until).await.ok();
     if keys.is_empty() || of_all.is_some_and(|closed| closed >= oldest) {
         return of_all;
     }
     let until = Instant::now() + left() / 2;
-    processor.storage().closed(keys, until).await.ok()
+    processor.storage.closed(keys, until).await.ok()
 }
 
 /// R1: at or above every commit that was acknowledged before.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use meridian_types::{
-    Attempt, CommitToken, Epoch, Key, KeyRange, LogBase, Lsn, NodeName, Position, StreamId, Timestamp, TxnId,
-    Write, limits,
+    Attempt, Closure, CommitToken, Epoch, Key, KeyRange, LogBase, Lsn, NodeName, Position, RangeId, StreamId,
+    Timestamp, TxnId, Write, limits,
 };
 
 use crate::error::{KvError, check_limit};
@@ -34,6 +34,43 @@ impl From<internal::LogBase> for LogBase {
             position: base.position.map(Position::from).unwrap_or_default(),
             last_commit: Timestamp(base.last_commit),
             lease_end: Timestamp(base.lease_end),
+        }
+    }
+}
+
+impl From<(StreamId, Lsn)> for internal::StreamLsn {
+    fn from((stream, lsn): (StreamId, Lsn)) -> Self {
+        Self {
+            stream: stream.0,
+            lsn: lsn.0,
+        }
+    }
+}
+
+impl From<internal::StreamLsn> for (StreamId, Lsn) {
+    fn from(at: internal::StreamLsn) -> Self {
+        (StreamId(at.stream), Lsn(at.lsn))
+    }
+}
+
+impl From<Closure> for internal::Closure {
+    fn from(closed_ts: Closure) -> Self {
+        Self {
+            range: closed_ts.range.0,
+            epoch: closed_ts.epoch.0,
+            closed: closed_ts.x.0,
+            after: closed_ts.after.into_iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl From<internal::Closure> for Closure {
+    fn from(closed_ts: internal::Closure) -> Self {
+        Self {
+            range: RangeId(closed_ts.range),
+            epoch: Epoch(closed_ts.epoch),
+            x: Timestamp(closed_ts.closed),
+            after: closed_ts.after.into_iter().map(Into::into).collect(),
         }
     }
 }

@@ -116,6 +116,22 @@ pub struct LogBase {
     pub lease_end: Timestamp,
 }
 
+/// R13: a closed timestamp, the owner's promise that no transaction which writes the range ever
+/// gets `commit <= x`, except those recorded at or before the positions in `after`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Closure {
+    /// The range.
+    pub range: RangeId,
+    /// The owner's epoch, for display and to drop old messages. A closed timestamp stays true under
+    /// later owners.
+    pub epoch: Epoch,
+    /// Complete up to and including this timestamp.
+    pub x: Timestamp,
+    /// What a subscriber must have applied before it may rely on this closed timestamp. At most one
+    /// lsn per stream, ordered by stream.
+    pub after: Vec<(StreamId, Lsn)>,
+}
+
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.epoch, self.lsn)

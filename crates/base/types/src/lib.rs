@@ -27,8 +27,8 @@ mod watch;
 pub use addition::{Addition, AtomicOperation, NumberEncoding};
 pub use cluster_version::ClusterVersion;
 pub use id::{
-    Attempt, ClusterId, CommitToken, DiskId, Epoch, GroupId, LogBase, Lsn, NodeName, Position, RangeId,
-    ReplicaId, StreamId, TxnId,
+    Attempt, Closure, ClusterId, CommitToken, DiskId, Epoch, GroupId, LogBase, Lsn, NodeName, Position,
+    RangeId, ReplicaId, StreamId, TxnId,
 };
 pub use journal_groups::{GroupChange, JournalGroups, StreamGroup, StreamMove};
 pub use key::{Key, KeyRange, LEASES_PREFIX, Write};

@@ -12,7 +12,7 @@ use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::StreamLsn;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
-use meridian_types::{KeySet, Lsn, Members, NodeName, RangeId, RangeMap, RangeMapEntry, Role, StreamId};
+use meridian_types::{KeySet, Members, NodeName, RangeId, RangeMap, RangeMapEntry, Role, StreamId};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -127,11 +127,7 @@ impl Context {
     /// replaced disk need them.
     pub(crate) fn sources(&self, stream: StreamId) -> Vec<StreamLsn> {
         let sources = self.map.borrow().sources(stream).into_iter();
-        let to_wire = |(stream, lsn): (StreamId, Lsn)| StreamLsn {
-            stream: stream.0,
-            lsn: lsn.0,
-        };
-        sources.map(to_wire).collect()
+        sources.map(Into::into).collect()
     }
 
     /// Whether this node is in a drained region.

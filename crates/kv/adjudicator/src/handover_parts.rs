@@ -8,9 +8,9 @@ use meridian_rpc::convert;
 use meridian_rpc::error::{KvError, KvResult};
 use meridian_rpc::internal::{
     self, DeletedRange, DeletingAttempt, HandOverHead, HandOverPart, HandedWrite, ReadRange, ReplicaPosition,
-    StreamFloor, StreamLsn,
+    StreamFloor,
 };
-use meridian_types::{Attempt, Key, KeyRange, Lsn, NodeName, Position, StreamId, Timestamp};
+use meridian_types::{Attempt, Key, KeyRange, NodeName, Position, StreamId, Timestamp};
 use prost::Message;
 
 use crate::lock_messages;
@@ -26,14 +26,7 @@ pub(crate) fn to_parts(handed: &HandedOver) -> Vec<HandOverPart> {
         floor: handed.floor.0,
         window_low: handed.window_low.0,
         outcome_low: handed.outcome_low.0,
-        dependencies: handed
-            .dependencies
-            .iter()
-            .map(|(stream, lsn)| StreamLsn {
-                stream: stream.0,
-                lsn: lsn.0,
-            })
-            .collect(),
+        dependencies: handed.dependencies.iter().copied().map(Into::into).collect(),
         raise_floor: handed.raise_floor.0,
         grace_ms: u64::try_from(handed.grace.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX),
         is_sealed: handed.is_sealed,
@@ -162,7 +155,6 @@ fn head_from_wire(head: HandOverHead) -> KvResult<HandedOver> {
     let released = head
         .released
         .ok_or_else(|| KvError::invalid("the entry that released the stream is not named"))?;
-    let lsn = |after: StreamLsn| (StreamId(after.stream), Lsn(after.lsn));
     let floor = |raised: StreamFloor| (StreamId(raised.stream), Timestamp(raised.floor));
     let position = |acked: ReplicaPosition| (NodeName(acked.node), Position::new(released.epoch, acked.lsn));
     Ok(HandedOver {
@@ -173,7 +165,7 @@ fn head_from_wire(head: HandOverHead) -> KvResult<HandedOver> {
         outcome_low: Timestamp(head.outcome_low),
         recent: Vec::new(),
         votes: Vec::new(),
-        dependencies: head.dependencies.into_iter().map(lsn).collect(),
+        dependencies: head.dependencies.into_iter().map(Into::into).collect(),
         raise_floor: Timestamp(head.raise_floor),
         raised: head.raised.into_iter().map(floor).collect(),
         locks: Vec::new(),
@@ -205,6 +197,8 @@ fn vote_from_wire(vote: internal::HandedVote) -> KvResult<HandedVote> {
 
 #[cfg(test)]
 mod tests {
+    use meridian_types::Lsn;
+
     use meridian_protocol::locks::{LockAction, LockerRequest};
     use meridian_types::{Epoch, Lock, LockMode, LockWait, LockerId, TxnId};
 

@@ -17,7 +17,7 @@ use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{Closure, Entry, FeedEvent, SkippedEntries, Trimmed as TrimmedEvent};
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, Timestamp};
+use meridian_types::{Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, Timestamp};
 use tokio::sync::watch;
 
 use crate::error::FeedFault;
@@ -142,7 +142,7 @@ impl Intake {
     /// the entries that it depends on, so it waits here for them (R14). Meanwhile the range is
     /// closed except for the keys that these entries may write.
     pub fn offer(&mut self, answered: OwnerAnswer) {
-        let closed_ts = from_wire(answered.closed_ts);
+        let closed_ts = closing::Closure::from(answered.closed_ts);
         if let Some(closed_ts) = self.gate.offer(closed_ts.clone()) {
             self.accept_closed_ts(&closed_ts);
         } else if let Some(in_flight) = answered.in_flight
@@ -313,7 +313,7 @@ impl Intake {
     fn take_closed_ts(&mut self, closed_ts: Closure) -> Result<(), FeedFault> {
         if self.has_partial_feeds {
             // R14: a journal node knows nothing of the entries that other groups have sent.
-            let closed_ts = from_wire(closed_ts);
+            let closed_ts = closing::Closure::from(closed_ts);
             let passed = match is_broken(Rule::GroupDependency) {
                 true => Some(closed_ts),
                 false => self.gate.offer(closed_ts),
@@ -336,7 +336,7 @@ impl Intake {
                 )));
             }
         }
-        self.accept_closed_ts(&from_wire(closed_ts));
+        self.accept_closed_ts(&closing::Closure::from(closed_ts));
         Ok(())
     }
 
@@ -400,18 +400,6 @@ pub(crate) fn log_nearly_complete(closed_ts: &closing::Closure, in_flight: &Keys
         target: events::TARGET, event = "nearly_complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,
         after = ?closed_ts.after, in_flight = ?in_flight
     );
-}
-
-pub(crate) fn from_wire(closed_ts: Closure) -> closing::Closure {
-    let after = closed_ts.after.into_iter();
-    closing::Closure {
-        range: RangeId(closed_ts.range),
-        epoch: Epoch(closed_ts.epoch),
-        x: Timestamp(closed_ts.closed),
-        after: after
-            .map(|after| (StreamId(after.stream), Lsn(after.lsn)))
-            .collect(),
-    }
 }
 
 #[cfg(test)]

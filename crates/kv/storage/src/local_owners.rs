@@ -14,7 +14,7 @@ use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Key, RangeId, RangeMap, StreamId, Timestamp};
 use parking_lot::Mutex;
 
-use crate::intake::{from_wire, log_complete, log_nearly_complete};
+use crate::intake::{log_complete, log_nearly_complete};
 use crate::shared::Shared;
 
 /// The ranges for which an adjudicator of this process has given the last answer.
@@ -53,7 +53,8 @@ pub(crate) fn close_now(shared: &Shared, range: RangeId, at: Timestamp) -> Optio
         applied: shared.applied_of(stream).0,
         ..CloseThroughRequest::default()
     })?;
-    let closed_ts = from_wire(answer.closure.filter(|closed_ts| closed_ts.range == range.0)?);
+    let closed_ts =
+        meridian_types::Closure::from(answer.closure.filter(|closed_ts| closed_ts.range == range.0)?);
     let mut has_own_entries = true;
     for (needed, lsn) in &closed_ts.after {
         if shared.applied_of(*needed) < *lsn && !is_broken(Rule::LocalClosure) {

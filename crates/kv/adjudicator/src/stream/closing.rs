@@ -19,7 +19,7 @@ use meridian_protocol::events;
 use meridian_protocol::idle_lead::IdleLead;
 use meridian_protocol::lead::Lead;
 use meridian_protocol::replication::Replication;
-use meridian_rpc::internal::{self, CloseThroughResponse, StreamLsn};
+use meridian_rpc::internal::{self, CloseThroughResponse};
 use meridian_types::{Lsn, NodeName, StreamId, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -319,7 +319,7 @@ impl Closing {
             return;
         };
         self.on_sent(Some(&closed_ts));
-        let closed_ts = to_wire(closed_ts);
+        let closed_ts = internal::Closure::from(closed_ts);
         for (journal, link) in links.iter_mut().enumerate() {
             if replication.is_replica(journal) && (is_for_all || self.lead_meter.is_read(journal, now)) {
                 link.closed_ts = Some(closed_ts.clone());
@@ -395,17 +395,4 @@ impl Closing {
 /// The timestamp of a `Closure`; zero without one.
 pub(super) fn closed(closed_ts: Option<&Closure>) -> Timestamp {
     closed_ts.map_or(Timestamp::ZERO, |closed_ts| closed_ts.x)
-}
-
-pub(super) fn to_wire(closed_ts: Closure) -> internal::Closure {
-    let position = |(stream, lsn): (StreamId, Lsn)| StreamLsn {
-        stream: stream.0,
-        lsn: lsn.0,
-    };
-    internal::Closure {
-        range: closed_ts.range.0,
-        epoch: closed_ts.epoch.0,
-        closed: closed_ts.x.0,
-        after: closed_ts.after.into_iter().map(position).collect(),
-    }
 }

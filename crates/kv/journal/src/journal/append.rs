@@ -4,18 +4,16 @@ use std::sync::Arc;
 
 use meridian_clock::Interval;
 use meridian_protocol::clock_rules::is_too_far_ahead;
-use meridian_protocol::closing::Closure;
 use meridian_protocol::events;
 use meridian_protocol::fencing::{AppendDecision, BaseDecision, FenceRefusal, is_disk_older_than_stream};
 use meridian_rpc::KvError;
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::{
-    self, AppendBatch, AppendReply, AppendReplyBatch, AppendRequest, Entry, FenceRequest, FenceResponse,
-    StreamLsn,
+    AppendBatch, AppendReply, AppendReplyBatch, AppendRequest, Entry, FenceRequest, FenceResponse, StreamLsn,
 };
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{DiskId, Epoch, LogBase, Lsn, NodeName, Position, RangeId, StreamId, Timestamp};
+use meridian_types::{DiskId, Epoch, LogBase, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
@@ -85,7 +83,7 @@ impl Journal {
             if closed_ts.after.len() <= MAX_DEPENDENCIES {
                 state
                     .closed_timestamps
-                    .push(from_wire(closed_ts), self.config.max_streams);
+                    .push(closed_ts.into(), self.config.max_streams);
             }
         }
         let was_idle = state.pending.is_empty();
@@ -538,17 +536,4 @@ fn positions(entries: &[Entry]) -> Vec<Position> {
         .iter()
         .map(|entry| Position::new(entry.epoch, entry.lsn))
         .collect()
-}
-
-fn from_wire(closed_ts: internal::Closure) -> Closure {
-    Closure {
-        range: RangeId(closed_ts.range),
-        epoch: Epoch(closed_ts.epoch),
-        x: Timestamp(closed_ts.closed),
-        after: closed_ts
-            .after
-            .into_iter()
-            .map(|after| (StreamId(after.stream), Lsn(after.lsn)))
-            .collect(),
-    }
 }

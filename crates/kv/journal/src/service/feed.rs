@@ -12,7 +12,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::carry;
 use meridian_rpc::error::check_limit;
 use meridian_rpc::internal::feed_event::Event;
-use meridian_rpc::internal::{self, Entry, FeedBatch, FeedEntry, FeedEvent, FeedRequest, StreamLsn};
+use meridian_rpc::internal::{self, Entry, FeedBatch, FeedEntry, FeedEvent, FeedRequest};
 use meridian_types::mutation::PATHS;
 use meridian_types::{LogBase, Lsn, StreamId};
 use tokio::sync::mpsc;
@@ -233,16 +233,7 @@ fn trimmed_event(stream: StreamId, base: LogBase) -> FeedEvent {
 }
 
 fn closure_event(closed_ts: Closure) -> FeedEvent {
-    let after = closed_ts.after.into_iter().map(|(stream, lsn)| StreamLsn {
-        stream: stream.0,
-        lsn: lsn.0,
-    });
     FeedEvent {
-        event: Some(Event::Closure(internal::Closure {
-            range: closed_ts.range.0,
-            epoch: closed_ts.epoch.0,
-            closed: closed_ts.x.0,
-            after: after.collect(),
-        })),
+        event: Some(Event::Closure(closed_ts.into())),
     }
 }

@@ -61,7 +61,7 @@ impl Owner {
         (closed_ts.x >= through).then(|| CloseThroughResponse {
             closed: closed_ts.x.0,
             in_flight: self.in_flight(&closed_ts, applied, MAX_IN_FLIGHT_NOW),
-            closure: Some(closing::to_wire(closed_ts)),
+            closure: Some(closed_ts.into()),
             ..CloseThroughResponse::default()
         })
     }
@@ -99,7 +99,7 @@ impl Owner {
         let _ = read.reply.send(CloseThroughResponse {
             closed: closing::closed(closed_ts.as_ref()).0,
             in_flight,
-            closure: closed_ts.map(closing::to_wire),
+            closure: closed_ts.map(Into::into),
             owner: self.ctx.env.node.0.clone(),
             epoch: self.log.epoch().0,
             not_owner: false,

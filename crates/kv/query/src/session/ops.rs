@@ -59,38 +59,24 @@ impl Session {
             let committing = begun.map(|txn| self.commit(id, Place::NONE, txn, request, carried, deadline));
             return self.launch(id, committing);
         }
-        match received.op.op {
-            None => self.answer(id, Err(KvError::invalid("an operation of the session is empty"))),
-            Some(Op::Begin(begin)) => self.begin(id, txn, begin),
+        let deadline = || deadline_in_ms(timeout_ms);
+        let work = match received.op.op {
+            None => Err(KvError::invalid("an operation of the session is empty")),
             Some(Op::Execute(execute)) => {
                 self.end_if_stale(&execute.txn_id, false);
-                let executing = self.execute(id, execute, deadline_in_ms(timeout_ms));
-                self.launch(id, executing);
+                self.execute(id, execute, deadline())
             }
-            Some(Op::Outcome(outcome)) => {
-                let asking = self.outcome(id, outcome, deadline_in_ms(timeout_ms));
-                self.launch(id, asking);
-            }
-            Some(Op::Lock(request)) => {
-                let locking = self.lock(id, request, deadline_in_ms(timeout_ms));
-                self.launch(id, locking);
-            }
-            Some(Op::ListLocks(request)) => {
-                let listing = self.list_locks(id, request, deadline_in_ms(timeout_ms));
-                self.launch(id, listing);
-            }
-            Some(Op::Pin(request)) => {
-                let pinning = self.pin(id, request, deadline_in_ms(timeout_ms));
-                self.launch(id, pinning);
-            }
-            Some(Op::Lease(request)) => {
-                let leasing = self.lease(id, request, deadline_in_ms(timeout_ms));
-                self.launch(id, leasing);
-            }
-            Some(Op::ScanNext(next)) => self.scan_next(id, timeout_ms, &next),
-            Some(_) if self.table.may_start(txn, is_exclusive(&received.op)) => self.start(received),
-            Some(_) => self.table.queue(txn, received),
-        }
+            Some(Op::Outcome(request)) => self.outcome(id, request, deadline()),
+            Some(Op::Lock(request)) => self.lock(id, request, deadline()),
+            Some(Op::ListLocks(request)) => self.list_locks(id, request, deadline()),
+            Some(Op::Pin(request)) => self.pin(id, request, deadline()),
+            Some(Op::Lease(request)) => self.lease(id, request, deadline()),
+            Some(Op::Begin(begin)) => return self.begin(id, txn, begin),
+            Some(Op::ScanNext(next)) => return self.scan_next(id, timeout_ms, &next),
+            Some(_) if self.table.may_start(txn, is_exclusive(&received.op)) => return self.start(received),
+            Some(_) => return self.table.queue(txn, received),
+        };
+        self.launch(id, work);
     }
 
     /// Ends the session if the transaction id is too old. Clients derive ids from the time in the

@@ -60,13 +60,6 @@ pub async fn wait_until_past(clock: &dyn Clock, timestamp: Timestamp) {
     }
 }
 
-/// Returns once `now.earliest >= timestamp` (uncertainty wait, R4).
-pub async fn wait_until(clock: &dyn Clock, timestamp: Timestamp) {
-    if timestamp > Timestamp::ZERO {
-        wait_until_past(clock, Timestamp(timestamp.0 - 1)).await;
-    }
-}
-
 /// Sleeps, rounded up to the timer's millisecond. It never spins: simulated time passes only while
 /// all tasks sleep.
 async fn pause(duration: Duration) {
@@ -91,19 +84,6 @@ mod tests {
             assert!(!waiter.is_finished(), "at {now} true time may still be 1000");
         }
         clock.set(Timestamp(1_101));
-        waiter.await.unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn uncertainty_wait_ends_when_the_timestamp_is_certainly_reached() {
-        let clock = Arc::new(ManualClock::new(Timestamp(1_099), Duration::from_nanos(100)));
-        let waiter = tokio::spawn({
-            let clock = clock.clone();
-            async move { wait_until(&*clock, Timestamp(1_000)).await }
-        });
-        tokio::time::sleep(Duration::from_millis(2)).await;
-        assert!(!waiter.is_finished());
-        clock.set(Timestamp(1_100));
         waiter.await.unwrap();
     }
 }

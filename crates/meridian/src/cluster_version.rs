@@ -20,7 +20,6 @@ use std::sync::Arc;
 
 use meridian_rpc::guard::Membership;
 use meridian_types::{ClusterVersion, RangeMap};
-use rustix::fs::{FlockOperation, flock};
 use tokio::sync::watch;
 
 use crate::config::Loaded;
@@ -112,7 +111,7 @@ fn write_config(path: &Path, version: ClusterVersion, membership: &Membership) -
     // file itself is replaced, so the lock is on its directory.
     let path = path.canonicalize().map_err(failed)?;
     let dir = std::fs::File::open(path.parent().unwrap_or(&path)).map_err(failed)?;
-    flock(&dir, FlockOperation::LockExclusive).map_err(|error| failed(error.into()))?;
+    dir.lock().map_err(failed)?;
     let loaded = Loaded::read(&path)?;
     if is_recorded(&loaded) {
         return Ok(());

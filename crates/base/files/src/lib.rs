@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 pub use memory::{Fault, MemoryFiles};
 pub use private::{FILE_MODE, create_private_dir, make_private};
-pub use real::{RealFiles, open_read_only};
+pub use real::{FileLock, RealFiles, open_read_only};
 pub use space::Space;
 
 /// One directory.

@@ -93,16 +93,7 @@ impl Files for RealFiles {
     }
 
     fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
-        let file = fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(FILE_MODE)
-            .open(self.path(LOCK))?;
-        // The operating system releases the lock if the process crashes.
-        rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
-        Ok(Box::new(Locked(file)))
+        Ok(Box::new(FileLock::acquire(&self.path(LOCK))?))
     }
 
     fn space(&self) -> Option<Space> {
@@ -116,11 +107,28 @@ impl Files for RealFiles {
 
 /// A locked file. Closing it would not end the lock: a child that another thread is spawning shares
 /// the file until `exec`.
-struct Locked(fs::File);
+#[derive(Debug)]
+pub struct FileLock(pub fs::File);
 
-impl Drop for Locked {
+impl FileLock {
+    /// Locks a file, which is created if it is missing. Fails with `WouldBlock` if another process
+    /// holds the lock. The operating system releases the lock if the process crashes.
+    pub fn acquire(path: &Path) -> io::Result<Self> {
+        let file = fs::OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(FILE_MODE)
+            .open(path)?;
+        file.try_lock()?;
+        Ok(Self(file))
+    }
+}
+
+impl Drop for FileLock {
     fn drop(&mut self) {
-        if let Err(error) = rustix::fs::flock(&self.0, rustix::fs::FlockOperation::Unlock) {
+        if let Err(error) = self.0.unlock() {
             tracing::debug!(%error, "a directory stays locked until its lock file is closed");
         }
     }

@@ -3,14 +3,12 @@
 //! Caveat: sled's flush does not survive a power loss, so nothing relies on it. Missing batches are
 //! read from the journal again.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::Bound;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use sled::IVec;
 
 use super::Direction;
@@ -50,11 +48,8 @@ impl SledStore {
 }
 
 fn is_locked(lock_file: &Path) -> bool {
-    let Ok(file) = File::open(lock_file) else {
-        return false;
-    };
     // The lock is released with the file.
-    flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
+    File::open(lock_file).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
 /// sled wraps the error of the lock into one of kind `Other`.

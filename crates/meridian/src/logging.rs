@@ -76,9 +76,7 @@ pub fn panics() -> u64 {
 /// error.
 fn log_panic(info: &PanicHookInfo<'_>) {
     PANICS.fetch_add(1, Ordering::Relaxed);
-    let text = info.payload().downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| info.payload().downcast_ref::<&str>().copied());
-    let what = text.unwrap_or("no message");
+    let what = info.payload_as_str().unwrap_or("no message");
     let place = info.location().map(ToString::to_string).unwrap_or_default();
     let trace = Backtrace::capture();
     let trace = (trace.status() == BacktraceStatus::Captured).then(|| trace.to_string());

@@ -4,10 +4,11 @@
 //! two links this would add 2 ms that no real link costs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 /// A thread that wakes tasks. Clones share it; it ends with the last of them.
@@ -51,7 +52,7 @@ struct Thread(Arc<Shared>);
 
 impl Drop for Thread {
     fn drop(&mut self) {
-        self.0.lock().is_over = true;
+        self.0.state.lock().is_over = true;
         self.0.earlier.notify_one();
     }
 }
@@ -74,13 +75,9 @@ struct TimerState {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, TimerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a task. Wakes the thread only if it would otherwise wake up too late.
     fn wait_for(&self, due: Instant, wake: oneshot::Sender<()>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let in_time = due + self.slack;
         let is_earlier = state.sleeps_until.is_none_or(|until| in_time < until);
         if is_earlier {
@@ -109,7 +106,7 @@ impl Shared {
     /// Sleeps until a task is due and `rests_until` has passed; returns all tasks that are due by
     /// then. `None` when the timer is dropped.
     fn next(&self, rests_until: Instant) -> Option<Vec<oneshot::Sender<()>>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             if state.is_over {
                 return None;
@@ -117,15 +114,11 @@ impl Shared {
             let now = Instant::now();
             let until = state.waiting.keys().next().map(|&(due, _)| due.max(rests_until));
             state.sleeps_until = until;
-            let earlier = &self.earlier;
-            state = match until {
+            match until {
                 Some(until) if until <= now => break,
-                Some(until) => {
-                    let woken = earlier.wait_timeout(state, until - now);
-                    woken.unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => earlier.wait(state).unwrap_or_else(PoisonError::into_inner),
-            };
+                Some(until) => _ = self.earlier.wait_until(&mut state, until),
+                None => self.earlier.wait(&mut state),
+            }
         }
         let (now, mut due) = (Instant::now(), Vec::new());
         while let Some(next) = state.waiting.first_entry().filter(|next| next.key().0 <= now) {

@@ -110,7 +110,7 @@ async fn wait_for_identity(options: &PrepareOptions) -> Result<(Identity, Beginn
     let PrepareOptions { release, pod, .. } = options;
     let address = format!("0.0.0.0:{EMPTY_PORT}");
     let listener = TcpListener::bind(&address).await;
-    let listener = listener.map_err(|source| Error::Listen { address, source })?;
+    let listener = listener.map_err(Error::listen(&address))?;
     let answer = async {
         loop {
             if listener.accept().await.is_err() {

@@ -11,7 +11,7 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{ListLocksRequest, ListLocksResponse, LockEntry, LockRequest};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{Key, StreamId, limits};
+use meridian_types::{Key, StreamId, limits, millis};
 use prost::Message;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -166,7 +166,7 @@ impl Processor {
         let map = self.owners.map();
         let parts = join_all(map.entries.iter().map(|range| list(range.stream))).await;
         let as_of_now = |(measured, waits): (Instant, Vec<LockEntry>)| {
-            let since_ms = u64::try_from(measured.elapsed().as_millis()).unwrap_or_default();
+            let since_ms = millis(measured.elapsed());
             waits.into_iter().map(move |wait| LockEntry {
                 waited_ms: wait.waited_ms.saturating_add(since_ms),
                 ..wait

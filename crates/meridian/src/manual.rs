@@ -21,7 +21,11 @@ pub fn man(dir: Option<PathBuf>) -> Result<(), Error> {
     };
     let written =
         std::fs::create_dir_all(&path).and_then(|()| clap_mangen::generate_to(Cli::command(), &path));
-    written.map_err(Error::io("write the man pages", &path))
+    written.map_err(|source| Error::Io {
+        what: "write the man pages",
+        path,
+        source,
+    })
 }
 
 /// A reader such as `head` may leave early.

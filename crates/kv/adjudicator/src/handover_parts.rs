@@ -197,10 +197,8 @@ fn vote_from_wire(vote: internal::HandedVote) -> KvResult<HandedVote> {
 
 #[cfg(test)]
 mod tests {
-    use meridian_types::Lsn;
-
     use meridian_protocol::locks::{LockAction, LockerRequest};
-    use meridian_types::{Epoch, Lock, LockMode, LockWait, LockerId, TxnId};
+    use meridian_types::{Epoch, Lock, LockMode, LockWait, LockerId, Lsn, TxnId};
 
     use super::*;
 

@@ -22,7 +22,7 @@ use meridian_types::{NodeName, StreamId};
 use tokio::time::sleep;
 
 use crate::context::Context;
-use crate::journals::{self};
+use crate::journals;
 use crate::registry::Registry;
 use crate::takeover::reaches;
 

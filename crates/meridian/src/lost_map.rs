@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_rpc::Network;
 use meridian_rpc::internal::StateRequest;
+use meridian_rpc::journals::journal_client;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::timeout::answer_within;
 use meridian_types::{Lsn, NodeName, RangeMap, StreamId};
@@ -92,7 +93,7 @@ impl MapCheck {
 
     /// `None` also if the node's disk is being rebuilt.
     async fn last_entry(&self, node: &NodeName) -> Option<Lsn> {
-        let mut client = self.network.journal(node);
+        let mut client = journal_client(&self.network, node);
         let request = StateRequest {
             streams: vec![StreamId::META.0],
             ..StateRequest::default()

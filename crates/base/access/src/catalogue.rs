@@ -279,6 +279,13 @@ impl Catalogue {
         }
     }
 
+    /// The accounts of all users, with their names.
+    pub fn accounts(&self) -> impl Iterator<Item = (&str, &Account)> {
+        self.accounts
+            .iter()
+            .map(|(name, account)| (name.as_str(), &**account))
+    }
+
     /// The stored users.
     pub fn users(&self) -> impl Iterator<Item = &User> {
         self.record.users.iter().filter_map(|stored| stored.user.as_ref())

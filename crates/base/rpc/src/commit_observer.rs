@@ -16,7 +16,7 @@ use tonic::Status;
 
 use crate::internal::journal_client::JournalClient;
 use crate::internal::{StateRequest, StateResponse, StreamState, WatchRequest};
-use crate::journals::JournalNodes;
+use crate::journals::{JournalNodes, journal_client};
 use crate::timeout::in_time;
 use crate::{Network, Transport, direct};
 
@@ -56,7 +56,7 @@ async fn rest(
     let nodes = journals.all(&map.borrow_and_update());
     let mut commits = FuturesUnordered::new();
     for node in &nodes {
-        let mut client = network.journal(node);
+        let mut client = journal_client(network, node);
         let found = state(&mut client, BTreeSet::new()).await?;
         let recent = found.now_earliest.saturating_sub(IDLE_AFTER.as_nanos() as u64);
         if found.streams.iter().any(|stream| stream.last_commit > recent) {

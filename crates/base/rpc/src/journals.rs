@@ -10,11 +10,19 @@ pub mod race;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_types::{GroupId, MemberState, NodeName, RangeMap, Role, StreamId};
+use meridian_types::{GroupId, MemberState, NodeName, RangeMap, Role, StreamId, limits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::network::Network;
+use crate::internal::journal_client::JournalClient;
+use crate::network::{Network, Transport};
+
+/// A client for the journal node `node`, which takes the largest messages.
+pub fn journal_client(network: &Network, node: &NodeName) -> JournalClient<Transport> {
+    JournalClient::new(network.transport(node))
+        .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(limits::MAX_MESSAGE_BYTES)
+}
 
 /// The journal nodes as one node sees them. Lists begin with the nearest, and leave removed nodes
 /// out.

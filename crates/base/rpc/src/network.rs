@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
-use meridian_types::{NodeName, RangeMap, Role, limits};
+use meridian_types::{NodeName, RangeMap, Role};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
@@ -28,7 +28,6 @@ use tower::Service;
 use crate::activity::Activity;
 use crate::error::KvError;
 use crate::guard::{ADDRESS, CALLEE, Identity, JOURNAL_PATH, VOTERS, listed};
-use crate::internal::journal_client::JournalClient;
 use crate::listen::Connection;
 use crate::members;
 use links::{Links, Route};
@@ -287,13 +286,6 @@ impl Network {
             network: self.inner.clone(),
             client: None,
         }
-    }
-
-    /// A client for the journal node `node`, which takes the largest messages.
-    pub fn journal(&self, node: &NodeName) -> JournalClient<Transport> {
-        JournalClient::new(self.transport(node))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(limits::MAX_MESSAGE_BYTES)
     }
 }
 

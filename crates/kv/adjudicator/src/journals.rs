@@ -13,6 +13,7 @@ use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{
     Entry, FenceRequest, FenceResponse, ReadRequest, ReadResponse, StateRequest, StateResponse,
 };
+use meridian_rpc::journals::journal_client;
 use meridian_types::{Epoch, LogBase, Lsn, Position, StreamId, Timestamp};
 use tokio::time::Instant;
 use tonic::Status;
@@ -23,7 +24,7 @@ pub(crate) use canvass::{Canvass, canvass};
 
 /// A client for one replica.
 pub(crate) fn client(ctx: &Context, replica: usize) -> JournalClient<Transport> {
-    ctx.env.network.journal(&ctx.journals.name(replica))
+    journal_client(&ctx.env.network, &ctx.journals.name(replica))
 }
 
 /// The state of a stream at one replica; `None` without an answer in time.

@@ -24,6 +24,7 @@ use meridian_rpc::closure_streams::ClosureStreams;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{CloseThroughRequest, Closure, FeedBatch, FeedRequest, FeedStart};
+use meridian_rpc::journals::journal_client;
 use meridian_rpc::journals::race::{Lsns, MARGIN, Race};
 use meridian_rpc::network::links::Fitness;
 use meridian_rpc::{Env, direct};
@@ -420,7 +421,7 @@ fn feed(env: &Env, journal: NodeName, streams: Vec<FeedStart>) -> Feed {
         is_partial: true,
         filter: None,
     };
-    let mut client = env.network.journal(&journal);
+    let mut client = journal_client(&env.network, &journal);
     let opened = async move {
         client
             .feed(direct::subscription(request))

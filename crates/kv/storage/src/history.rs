@@ -24,7 +24,7 @@ use futures::{FutureExt, StreamExt, stream};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{Comparison, ReadRequest, StateRequest, StreamHistory, StreamState};
-use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::journals::{JournalNodes, journal_client};
 use meridian_rpc::timeout::answer_within;
 use meridian_rpc::{KvError, Network, Transport, lost_commits};
 use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp};
@@ -244,7 +244,7 @@ impl JournalHistory {
             streams: applied.keys().map(|stream| stream.0).collect(),
             ..StateRequest::default()
         };
-        let mut client = self.network.journal(journal);
+        let mut client = journal_client(&self.network, journal);
         let answer = answer_within(ANSWER_TIMEOUT, journal, client.state(request)).await?;
         let states = answer.streams.into_iter();
         Some(states.map(|state| (StreamId(state.stream), state)).collect())
@@ -256,7 +256,7 @@ impl JournalHistory {
         stream: StreamId,
         applied: Progress,
     ) -> BoxFuture<'static, (StreamId, EntryMatch)> {
-        let client = self.network.journal(journal);
+        let client = journal_client(&self.network, journal);
         compare_by_reading(client, stream, applied)
             .map(move |held| (stream, held))
             .boxed()

@@ -20,6 +20,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_rpc::Network;
 use meridian_rpc::internal::StateRequest;
+use meridian_rpc::journals::journal_client;
 use meridian_rpc::timeout::answer_within;
 use meridian_types::{NodeName, RangeId, StreamId, Timestamp};
 use tokio::time::{Instant, sleep};
@@ -140,7 +141,7 @@ async fn last_commits(network: &Network, journals: &[NodeName]) -> Option<Commit
 /// The last commits of one journal node. `None` if it does not answer or its replaced disk is being
 /// rebuilt.
 async fn ask(network: &Network, journal: &NodeName) -> Option<Commits> {
-    let mut client = network.journal(journal);
+    let mut client = journal_client(network, journal);
     // Ask for all streams, because this node's range map may be old.
     let state = answer_within(ANSWER_TIMEOUT, journal, client.state(StateRequest::default())).await?;
     let commits = (!state.rejoining).then_some(state.streams)?.into_iter();

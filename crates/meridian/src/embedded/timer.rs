@@ -4,6 +4,7 @@
 //! two links this would add 2 ms that no real link costs.
 
 use std::collections::BTreeMap;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -63,6 +64,9 @@ struct Shared {
     earlier: Condvar,
     slack: Duration,
 }
+
+/// Programs may use a [`Timer`] inside `catch_unwind`. No panic leaves its state half changed.
+impl RefUnwindSafe for Shared {}
 
 #[derive(Default)]
 struct TimerState {

@@ -14,6 +14,7 @@ use super::CommittedWatch;
 use crate::backoff::Backoff;
 use crate::direct::{self, Messages};
 use crate::internal::{WatchBatch, WatchRequest};
+use crate::journals::journal_client;
 use crate::journals::race::{Lsns, MARGIN, Race};
 use crate::network::Network;
 use crate::timeout::in_time;
@@ -69,7 +70,7 @@ impl Follower {
     }
 
     async fn open(&self, node: &NodeName) -> Result<Messages<WatchBatch>, Status> {
-        let mut client = self.network.journal(node);
+        let mut client = journal_client(&self.network, node);
         let streams = self.streams.iter().map(|stream| stream.0).collect();
         let call = client.watch(direct::subscription(WatchRequest { streams }));
         in_time(OPEN_TIMEOUT, call).await.map(direct::replies)

@@ -16,6 +16,7 @@ use futures::stream::FuturesUnordered;
 use meridian_types::{Lsn, NodeName, StreamId};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::journal_client;
 use crate::internal::{StateRequest, StateResponse};
 use crate::network::Network;
 use crate::timeout::answer_within;
@@ -77,7 +78,7 @@ impl Race {
             streams: self.streams.iter().map(|stream| stream.0).collect(),
             ..StateRequest::default()
         };
-        let mut client = self.network.journal(node);
+        let mut client = journal_client(&self.network, node);
         answer_within(STATE_TIMEOUT, node, client.state(request)).await
     }
 

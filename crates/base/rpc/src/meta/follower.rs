@@ -27,7 +27,7 @@ use crate::env::Env;
 use crate::internal::entry::Kind;
 use crate::internal::feed_event::Event;
 use crate::internal::{FeedRequest, FeedStart};
-use crate::journals::{JournalNodes, keep_running};
+use crate::journals::{JournalNodes, journal_client, keep_running};
 use crate::network::Network;
 use crate::timeout::in_time;
 
@@ -141,7 +141,7 @@ impl Follower {
     }
 
     async fn follow(&mut self) -> Result<(), Status> {
-        let mut client = self.network.journal(&self.journal);
+        let mut client = journal_client(&self.network, &self.journal);
         let call = client.feed(FeedRequest {
             subscriber: format!("{}.map", self.subscriber),
             streams: vec![FeedStart {

@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt};
 use meridian_rpc::Network;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::{ReadRequest, ReadResponse};
-use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::journals::{JournalNodes, journal_client};
 use meridian_types::{KeyRange, NodeName, Position, RangeMap, StreamId, Timestamp};
 use tokio::time::timeout;
 use tonic::Status;
@@ -62,7 +62,7 @@ impl Logs for Journals {
     }
 
     fn read(&self, journal: &NodeName, request: ReadRequest) -> BoxFuture<'static, Result<Answers, Status>> {
-        let mut client = self.network.journal(journal);
+        let mut client = journal_client(&self.network, journal);
         async move { Ok(client.read(request).await?.into_inner().boxed()) }.boxed()
     }
 }

@@ -23,7 +23,7 @@ use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::internal::{
     CheckpointedRequest, CheckpointedResponse, CommittedPosition, ReplicaCheckpoint,
 };
-use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::journals::{JournalNodes, journal_client};
 use meridian_rpc::owner::Owners;
 use meridian_types::{ClusterVersion, NodeName, RangeMap, ReplicaId, StreamId};
 use parking_lot::Mutex;
@@ -282,7 +282,7 @@ async fn send(
     journal: &NodeName,
     request: &CheckpointedRequest,
 ) -> Option<CheckpointedResponse> {
-    let mut client = network.journal(journal);
+    let mut client = journal_client(network, journal);
     let why = match timeout(PAUSE, client.checkpointed(request.clone())).await {
         Ok(Ok(answer)) => return Some(answer.into_inner()),
         Ok(Err(status)) => status.to_string(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use meridian_rpc::KvError;
 use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::internal::{FeedBatch, FeedRequest, FeedStart, StateResponse, StreamState};
+use meridian_rpc::journals::journal_client;
 use meridian_types::{LogBase, Lsn, NodeName, StreamId};
 use tokio::time::timeout;
 use tonic::Status;
@@ -47,7 +48,7 @@ impl Opening {
             is_partial: subscription.is_partial,
             filter: subscription.filter.clone(),
         };
-        let mut client = self.group.network.journal(&self.journal);
+        let mut client = journal_client(&self.group.network, &self.journal);
         match timeout(OPEN_TIMEOUT, client.feed(direct::subscription(request))).await {
             Ok(Ok(feed)) => Ok(direct::replies(feed)),
             Ok(Err(status)) => Err(FeedEnd::Broken(describe(&status))),

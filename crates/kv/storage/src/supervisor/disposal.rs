@@ -20,7 +20,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_rpc::Network;
 use meridian_rpc::internal::CheckpointedRequest;
-use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::journals::{JournalNodes, journal_client};
 use meridian_rpc::timeout::answer_within;
 use meridian_types::{NodeName, RangeMap, StreamId};
 
@@ -114,7 +114,7 @@ async fn map_version(network: &Network, journal: NodeName) -> Option<u64> {
         deletes_ranges: true,
         ..CheckpointedRequest::default()
     };
-    let mut client = network.journal(&journal);
+    let mut client = journal_client(network, &journal);
     let answer = answer_within(ANSWER_TIMEOUT, &journal, client.checkpointed(request)).await?;
     Some(answer.map_version)
 }

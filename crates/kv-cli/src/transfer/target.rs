@@ -76,6 +76,9 @@ impl Target {
         if let Kind::Renamed { partial, path } = &self.kind {
             self.file.sync_all().await.map_err(|error| self.failure(error))?;
             fs::rename(partial, path).map_err(|error| file_failure(path, &error))?;
+            let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+            let dir = dir.unwrap_or(Path::new("."));
+            sync_dir(dir).map_err(|error| file_failure(dir, &error))?;
         }
         Ok(())
     }
@@ -95,6 +98,16 @@ impl Target {
             Kind::Standard => error.into(),
             Kind::Direct(path) | Kind::Renamed { partial: path, .. } => file_failure(path, &error),
         }
+    }
+}
+
+/// Makes a rename durable, where that is possible: a user may be allowed to write to a directory
+/// but not to open it, and some file systems cannot sync one.
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match File::open(dir).and_then(|dir| dir.sync_all()) {
+        Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
     }
 }
 

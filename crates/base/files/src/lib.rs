@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 pub use memory::{Fault, MemoryFiles};
 pub use private::{FILE_MODE, create_private_dir, make_private};
-pub use real::{RealFiles, open_read_only};
+pub use real::{FileLock, RealFiles, open_read_only};
 pub use space::Space;
 
 /// One directory.
@@ -70,6 +70,14 @@ pub trait File: Send + Sync {
     fn preallocate(&self, len: u64) -> io::Result<()>;
     /// Makes everything written so far durable, including the length.
     fn sync_data(&self) -> io::Result<()>;
+}
+
+/// The result of an operation on a file, or `None` if the file does not exist.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Reads exactly `len` bytes. Fails with `UnexpectedEof` if the file is shorter.

@@ -27,8 +27,8 @@ mod watch;
 pub use addition::{Addition, AtomicOperation, NumberEncoding};
 pub use cluster_version::ClusterVersion;
 pub use id::{
-    Attempt, ClusterId, CommitToken, DiskId, Epoch, GroupId, LogBase, Lsn, NodeName, Position, RangeId,
-    ReplicaId, StreamId, TxnId,
+    Attempt, Closure, ClusterId, CommitToken, DiskId, Epoch, GroupId, LogBase, Lsn, NodeName, Position,
+    RangeId, ReplicaId, StreamId, TxnId,
 };
 pub use journal_groups::{GroupChange, JournalGroups, StreamGroup, StreamMove};
 pub use key::{Key, KeyRange, LEASES_PREFIX, Write};
@@ -52,5 +52,5 @@ pub use row_lookup::{FoundRow, RowKeys, RowLookup};
 pub use tables::{
     KnownKeys, Mirror, NumberedKey, TABLES_CATALOG, TABLES_MARKERS, TABLES_PREFIX, TableKey, is_table_key,
 };
-pub use time::{Interval, Timestamp, TimestampOverflow};
+pub use time::{Interval, Timestamp, TimestampOverflow, micros, millis, nanos};
 pub use watch::{RESERVED_KEYS, table_keys, watched_spans};

@@ -39,24 +39,13 @@ pub(crate) struct Connection {
     pub(crate) outgoing: mpsc::Sender<LinkMessage>,
 }
 
-/// An event from the journal nodes, for a stream's task.
+/// An event for a stream's task. It is sent with the number of the replica that it concerns.
 pub(crate) enum LinkEvent {
-    Connected {
-        replica: usize,
-        connection: Connection,
-    },
-    Disconnected {
-        replica: usize,
-        id: ConnectionId,
-    },
-    Replies {
-        replica: usize,
-        id: ConnectionId,
-        replies: Vec<AppendReply>,
-    },
+    Connected(Connection),
+    Disconnected(ConnectionId),
+    Replies(ConnectionId, Vec<AppendReply>),
     /// Older entries for a replica that lags, read from another replica; none when that failed.
     Fetched {
-        replica: usize,
         epoch: Epoch,
         entries: Vec<Entry>,
         /// Every replica that answered has trimmed them: where their logs begin.
@@ -64,7 +53,6 @@ pub(crate) enum LinkEvent {
     },
     /// The positions of older entries, oldest first.
     FetchedOlder {
-        replica: usize,
         epoch: Epoch,
         positions: Vec<Position>,
         /// Where the log begins from which they were read, if it was trimmed and they reach back
@@ -76,7 +64,7 @@ pub(crate) enum LinkEvent {
 /// How the rest of the process reaches a stream's task.
 #[derive(Clone)]
 pub(crate) struct StreamHandle {
-    pub(crate) link_events: mpsc::Sender<LinkEvent>,
+    pub(crate) link_events: mpsc::Sender<(usize, LinkEvent)>,
     pub(crate) questions: mpsc::Sender<Question>,
     pub(crate) commits: mpsc::Sender<Work>,
     /// Votes and decisions from other adjudicators.
@@ -96,30 +84,21 @@ pub(crate) struct StreamHandle {
 }
 
 /// The streams and connections of this process.
+#[derive(Default)]
 pub(crate) struct Registry {
     inner: Mutex<Inner>,
 }
 
+#[derive(Default)]
 struct Inner {
     streams: BTreeMap<StreamId, Arc<StreamHandle>>,
     connections: Vec<Option<Connection>>,
-    next_id: u64,
+    last_id: u64,
     /// A majority of the journal nodes has reported how far the logs reach.
     knows_logs: bool,
 }
 
 impl Registry {
-    pub(crate) fn new() -> Self {
-        Self {
-            inner: Mutex::new(Inner {
-                streams: BTreeMap::new(),
-                connections: Vec::new(),
-                next_id: 1,
-                knows_logs: false,
-            }),
-        }
-    }
-
     pub(crate) fn stream(&self, stream: StreamId) -> Option<Arc<StreamHandle>> {
         self.inner.lock().streams.get(&stream).cloned()
     }
@@ -181,9 +160,8 @@ impl Registry {
     /// A number for a new connection.
     pub(crate) fn next_connection(&self) -> ConnectionId {
         let mut inner = self.inner.lock();
-        let id = ConnectionId(inner.next_id);
-        inner.next_id += 1;
-        id
+        inner.last_id += 1;
+        ConnectionId(inner.last_id)
     }
 
     /// Notes that a connection opened or closed. Returns the streams to notify.

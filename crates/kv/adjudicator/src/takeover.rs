@@ -15,6 +15,7 @@ mod recover;
 mod standby;
 mod survey;
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::context::Context;
+use crate::journals::GRACE;
 use crate::log_ahead::time_until;
 use crate::request::KnownOwner;
 
@@ -83,7 +85,7 @@ pub(crate) async fn locate_or_take_over(
 ) -> Verdict {
     // Only the probes find an owner that journal nodes hear, but that nobody can call (R39).
     ctx.env.network.activity().note();
-    let Some(first) = Survey::take(&ctx, stream).await else {
+    let Some(first) = Survey::take(&ctx, stream, GRACE).await else {
         return no_majority();
     };
     if let Some(owner) = first.live_owner(&ctx, stream).await {
@@ -104,7 +106,7 @@ pub(crate) async fn locate_or_take_over(
         rng.random_range(0..=ctx.config.takeover_delay_ms * 1_000),
     ))
     .await;
-    let Some(second) = Survey::take(&ctx, stream).await else {
+    let Some(second) = Survey::take(&ctx, stream, GRACE).await else {
         return no_majority();
     };
     if second.promised() > first.promised() {
@@ -150,20 +152,12 @@ pub(crate) async fn take_handed_over(
 
 async fn read(ctx: &Context, stream: StreamId, state: &TakeoverState, fence: Fence) -> Verdict {
     state.fenced_epoch.store(fence.epoch.0, Ordering::Relaxed);
-    let _reset = ResetOnDrop(&state.fenced_epoch);
+    // The takeover may be cancelled.
+    let _reset = DropGuard::new(&state.fenced_epoch, |epoch| epoch.store(0, Ordering::Relaxed));
     ctx.env.reached("adjudicator: fenced").await;
     match recover::read(ctx, stream, &fence, &state.standby_log).await {
         Ok(recovered) => Verdict::Won(Box::new(Won { fence, recovered })),
         Err(status) => Verdict::Failed(format!("the adopted log could not be read: {status}")),
-    }
-}
-
-/// Sets the epoch to 0, also if the takeover is cancelled.
-struct ResetOnDrop<'a>(&'a AtomicU64);
-
-impl Drop for ResetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(0, Ordering::Relaxed);
     }
 }
 
@@ -176,7 +170,8 @@ pub(crate) async fn consider_fencing_again(
     current: Epoch,
     refusing: Vec<usize>,
 ) -> Verdict {
-    let Some(survey) = Survey::take_patiently(&ctx, stream).await else {
+    // Replicas that are far away get time to answer as well.
+    let Some(survey) = Survey::take(&ctx, stream, ctx.config.call_timeout()).await else {
         return Verdict::KeepEpoch;
     };
     let highest = survey.promised();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use meridian_types::{NodeName, Position, StreamId, limits};
+use meridian_types::{NodeName, Position, StreamId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
@@ -13,10 +13,11 @@ use tonic::Status;
 use super::CommittedWatch;
 use crate::backoff::Backoff;
 use crate::direct::{self, Messages};
-use crate::internal::journal_client::JournalClient;
 use crate::internal::{WatchBatch, WatchRequest};
+use crate::journals::journal_client;
 use crate::journals::race::{Lsns, MARGIN, Race};
 use crate::network::Network;
+use crate::timeout::in_time;
 
 /// How long a journal node may take to start answering.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,14 +70,10 @@ impl Follower {
     }
 
     async fn open(&self, node: &NodeName) -> Result<Messages<WatchBatch>, Status> {
-        let mut client = JournalClient::new(self.network.transport(node))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let mut client = journal_client(&self.network, node);
         let streams = self.streams.iter().map(|stream| stream.0).collect();
         let call = client.watch(direct::subscription(WatchRequest { streams }));
-        match tokio::time::timeout(OPEN_TIMEOUT, call).await {
-            Ok(opened) => Ok(direct::replies(opened?)),
-            Err(_) => Err(Status::deadline_exceeded("it did not answer in time")),
-        }
+        in_time(OPEN_TIMEOUT, call).await.map(direct::replies)
     }
 
     /// Reads from a node until its stream breaks. Switches to a node that knows more, and back to

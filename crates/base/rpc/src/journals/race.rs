@@ -16,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use meridian_types::{Lsn, NodeName, StreamId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::internal::journal_client::JournalClient;
+use super::journal_client;
 use crate::internal::{StateRequest, StateResponse};
 use crate::network::Network;
 use crate::timeout::answer_within;
@@ -78,7 +78,7 @@ impl Race {
             streams: self.streams.iter().map(|stream| stream.0).collect(),
             ..StateRequest::default()
         };
-        let mut client = JournalClient::new(self.network.transport(node));
+        let mut client = journal_client(&self.network, node);
         answer_within(STATE_TIMEOUT, node, client.state(request)).await
     }
 

@@ -10,13 +10,14 @@
 //! whichever node sends it.
 
 use std::collections::BTreeSet;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_types::{Lsn, NodeName, RangeMap, StreamId, limits};
+use meridian_types::{Lsn, NodeName, RangeMap, StreamId};
 use rand::rngs::StdRng;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -25,10 +26,10 @@ use crate::backoff::Backoff;
 use crate::env::Env;
 use crate::internal::entry::Kind;
 use crate::internal::feed_event::Event;
-use crate::internal::journal_client::JournalClient;
 use crate::internal::{FeedRequest, FeedStart};
-use crate::journals::{JournalNodes, keep_running};
+use crate::journals::{JournalNodes, journal_client, keep_running};
 use crate::network::Network;
+use crate::timeout::in_time;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -103,22 +104,6 @@ struct Follower {
     rng: StdRng,
 }
 
-/// Counts the open feed of a voter until it is dropped.
-struct OpenVoter(watch::Sender<usize>);
-
-impl OpenVoter {
-    fn new(count: &watch::Sender<usize>) -> Self {
-        count.send_modify(|open| *open += 1);
-        Self(count.clone())
-    }
-}
-
-impl Drop for OpenVoter {
-    fn drop(&mut self) {
-        self.0.send_modify(|open| *open -= 1);
-    }
-}
-
 impl Follower {
     async fn run(mut self) {
         if self.source != Source::Learner {
@@ -156,8 +141,7 @@ impl Follower {
     }
 
     async fn follow(&mut self) -> Result<(), Status> {
-        let mut client = JournalClient::new(self.network.transport(&self.journal))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+        let mut client = journal_client(&self.network, &self.journal);
         let call = client.feed(FeedRequest {
             subscriber: format!("{}.map", self.subscriber),
             streams: vec![FeedStart {
@@ -166,11 +150,13 @@ impl Follower {
             }],
             ..FeedRequest::default()
         });
-        let opened = timeout(OPEN_TIMEOUT, call).await;
-        let mut feed = opened
-            .map_err(|_| Status::deadline_exceeded("it did not answer in time"))??
-            .into_inner();
-        let _counted = (self.source == Source::Voter).then(|| OpenVoter::new(&self.open_voters));
+        let mut feed = in_time(OPEN_TIMEOUT, call).await?.into_inner();
+        let _counted = (self.source == Source::Voter).then(|| {
+            self.open_voters.send_modify(|open| *open += 1);
+            DropGuard::new(self.open_voters.clone(), |voters| {
+                voters.send_modify(|open| *open -= 1)
+            })
+        });
         while let Some(batch) = feed.message().await? {
             for event in batch.events {
                 let Some(Event::Entry(fed)) = event.event else {

@@ -8,10 +8,10 @@ use meridian_protocol::takeover::{OwnerView, is_owner_gone, recovered_floor};
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StreamState};
 use meridian_rpc::timeout::answer_within;
-use meridian_types::{DiskId, Epoch, NodeName, Position, StreamId, Timestamp};
+use meridian_types::{DiskId, Epoch, NodeName, Position, StreamId, Timestamp, millis};
 
 use crate::context::Context;
-use crate::journals::{self, Canvass, GRACE};
+use crate::journals::{self, Canvass};
 use crate::request::KnownOwner;
 
 /// What a candidate knows about the replicas before it fences.
@@ -49,18 +49,9 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Asks all replicas, and waits only briefly once the nearest majority has answered. `None`
-    /// when no majority answered.
-    pub(super) async fn take(ctx: &Context, stream: StreamId) -> Option<Self> {
-        Self::take_within(ctx, stream, GRACE).await
-    }
-
-    /// [`Self::take`], but replicas that are far away have time to answer as well.
-    pub(super) async fn take_patiently(ctx: &Context, stream: StreamId) -> Option<Self> {
-        Self::take_within(ctx, stream, ctx.config.call_timeout()).await
-    }
-
-    async fn take_within(ctx: &Context, stream: StreamId, grace: Duration) -> Option<Self> {
+    /// Asks all replicas, and waits no longer than `grace` once the nearest majority has answered.
+    /// `None` when no majority answered.
+    pub(super) async fn take(ctx: &Context, stream: StreamId, grace: Duration) -> Option<Self> {
         let heard = journals::states(ctx, stream, grace).await;
         let has_quorum = heard.has_quorum();
         let Canvass { answers, voters, .. } = heard;
@@ -235,7 +226,7 @@ impl Survey {
     }
 
     fn is_silent(&self, ctx: &Context) -> bool {
-        let limit = u64::try_from(ctx.config.suspect_after().as_millis()).unwrap_or(u64::MAX);
+        let limit = millis(ctx.config.suspect_after());
         self.views.values().all(|view| view.owner_silent_ms >= limit)
     }
 }

@@ -6,7 +6,7 @@ use meridian_protocol::events;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, v1};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, Timestamp, TxnId};
+use meridian_types::{KeyRange, Timestamp, TxnId, millis};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -146,7 +146,7 @@ impl Txn {
         let age = processor.env.clock.now().latest.since(start);
         Some(v1::Snapshot {
             timestamp: start.0,
-            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+            age_ms: millis(age),
         })
     }
 
@@ -203,12 +203,12 @@ async fn find_closed(
 ) -> Option<Timestamp> {
     let left = || deadline.saturating_duration_since(Instant::now());
     let until = Instant::now() + ALL_SHARDS_TIMEOUT.min(left() / 4);
-    let of_all = processor.storage().closed(&KeyRange::all(), until).await.ok();
+    let of_all = processor.storage.closed(&KeyRange::all(), until).await.ok();
     if keys.is_empty() || of_all.is_some_and(|closed| closed >= oldest) {
         return of_all;
     }
     let until = Instant::now() + left() / 2;
-    processor.storage().closed(keys, until).await.ok()
+    processor.storage.closed(keys, until).await.ok()
 }
 
 /// R1: at or above every commit that was acknowledged before.

@@ -70,8 +70,11 @@ impl ClusterVersion {
     pub const HARMLESS_SPLITS: Self = Self(20);
     /// SQL nodes know further kinds of objects, such as vectors, collations and large objects.
     pub const FURTHER_OBJECTS: Self = Self(21);
+    /// SQL nodes challenge the liveness leases that rest, and ask the workers of subscriptions when
+    /// they have last heard their publishers.
+    pub const RESTING_LEASES: Self = Self(22);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::FURTHER_OBJECTS;
+    pub const SUPPORTED: Self = Self::RESTING_LEASES;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -92,6 +92,8 @@ pub enum Feature {
     NewerSql,
     /// The types and indexes of pgvector.
     Vectors,
+    /// Liveness leases that are not renewed, and keepalives of publishers that are not stored.
+    RestingLeases,
 }
 
 impl Feature {
@@ -135,6 +137,7 @@ impl Feature {
             | Self::FurtherTypes
             | Self::NewerSql
             | Self::Vectors => ClusterVersion::FURTHER_OBJECTS,
+            Self::RestingLeases => ClusterVersion::RESTING_LEASES,
         }
     }
 

@@ -395,11 +395,13 @@ pub enum Rule {
     TokenId,
     /// SQL: whoever is granted an advisory lock sees what its last holder has committed.
     AdvisoryHandover,
+    /// SQL: a liveness lease that rests is challenged if no node vouches for it.
+    LeaseChallenge,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 177] = [
+    pub const ALL: [Self; 178] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -577,6 +579,7 @@ impl Rule {
         Self::LostColumn,
         Self::TokenId,
         Self::AdvisoryHandover,
+        Self::LeaseChallenge,
     ];
 
     /// Its name on the command line.
@@ -759,6 +762,7 @@ impl Rule {
             Self::LostColumn => "lost-column",
             Self::TokenId => "token-id",
             Self::AdvisoryHandover => "advisory-handover",
+            Self::LeaseChallenge => "lease-challenge",
         }
     }
 }

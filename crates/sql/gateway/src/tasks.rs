@@ -14,6 +14,7 @@ use meridian_rpc::figure::FAILING_S;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines, SlotHold};
 use meridian_sql::jobs::{Commits, Job, Kind};
+use meridian_sql::liveness::OtherLeases;
 use meridian_sql::transaction::logged;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
@@ -24,7 +25,8 @@ use crate::changes::Journals;
 use crate::regions::Regions;
 
 /// The jobs that cover all databases, apart from those of subscriptions.
-const OF_NODE: [Kind; 9] = [
+const OF_NODE: [Kind; 10] = [
+    Kind::Challenges,
     Kind::Databases,
     Kind::Liveness,
     Kind::Regions,
@@ -52,6 +54,8 @@ pub(crate) struct Tasks {
     cleanup_interval: Option<Duration>,
     /// The last report on the slots, and the commits since it was read.
     slot_report: Mutex<(Option<SlotHold>, Commits)>,
+    /// The leases of the other nodes, and the commits since they were read.
+    leases: Mutex<(Option<OtherLeases>, Commits)>,
 }
 
 impl Tasks {
@@ -62,6 +66,7 @@ impl Tasks {
         }
         Arc::new(Self {
             slot_report: Mutex::new((None, engines.jobs().commits())),
+            leases: Mutex::new((None, engines.jobs().commits())),
             engines,
             scheduler: options.scheduler.clone(),
             has_subscriptions: options.subscriber.is_some(),
@@ -74,7 +79,12 @@ impl Tasks {
     /// Runs the jobs for ever.
     pub(crate) async fn run(&self) {
         let jobs = self.engines.jobs();
-        for kind in [Kind::Databases, Kind::Removals, Kind::SlotReports] {
+        for kind in [
+            Kind::Challenges,
+            Kind::Databases,
+            Kind::Removals,
+            Kind::SlotReports,
+        ] {
             jobs.of_node(kind).wake();
         }
         let all = FuturesUnordered::new();
@@ -221,6 +231,11 @@ impl Tasks {
 
     async fn work_of_node(&self, job: &Job) -> SqlResult<()> {
         match job.kind {
+            Kind::Challenges => {
+                let (known, commits) = &mut *self.leases.lock().await;
+                known.take_if(|_| commits.take());
+                self.engines.challenge_leases(job, known).await
+            }
             Kind::Databases => self.engines.find_work(job).await,
             Kind::Liveness => self.engines.renew_liveness().await,
             Kind::Regions => match &self.regions {

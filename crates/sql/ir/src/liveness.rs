@@ -11,11 +11,14 @@
 //! term. So a short claim needs no lease, and a dropped [`Claim`] expires even if its record stays.
 //! Each process has a new random number, so nobody renews the claims in a restored archive.
 //!
+//! A lease whose claims allow it *rests*: it is not renewed until another node challenges it.
+//!
 //! Expiry relies on clocks, so each kind of claim also fences its late holders. The leases of the
 //! key-value interface would not do: they have one term for all their keys.
 
 mod old_records;
 mod record;
+mod rest;
 mod runner;
 
 use std::collections::BTreeMap;
@@ -28,7 +31,8 @@ use parking_lot::Mutex;
 
 pub use self::old_records::OldRecord;
 use self::record::Lease;
-pub use self::record::{ClaimId, Stamp};
+pub use self::record::{AT_REST, ClaimId, Stamp};
+pub use self::rest::OtherLeases;
 pub use self::runner::{JobRecord, Runner, is_vacant};
 use crate::catalog::keys;
 use crate::features::Feature;
@@ -56,10 +60,14 @@ pub struct Liveness {
 struct State {
     last_number: u64,
     held: BTreeMap<u64, Held>,
-    /// The numbers in the last renewal that is known to be committed.
-    listed: Vec<u64>,
+    /// The last renewal that is known to be committed.
+    stored: Lease,
     /// Whether a later renewal may be committed too.
     is_in_doubt: bool,
+    /// Whether a commit since the last read of the lease may have challenged it.
+    may_be_challenged: bool,
+    /// When the lease was last found to need nothing more.
+    tended_at: i64,
     /// The outdated leases that the last garbage collection has seen.
     outdated: Vec<KeyValue>,
 }
@@ -72,6 +80,7 @@ struct Held {
     renewal: Renewal,
     /// After this time the lease no longer renews the claim, because its holder has stalled.
     stalls_at: i64,
+    may_rest: bool,
 }
 
 /// What keeps a claim alive. It stays the same when the cluster version is raised.
@@ -93,21 +102,29 @@ impl Held {
 }
 
 impl State {
-    /// The numbers that the lease must list. `None`: the stored lease will do.
-    fn due_numbers(&self, now: i64) -> Option<Vec<u64>> {
-        let leased = self
-            .held
-            .iter()
-            .filter(|(_, held)| matches!(held.renewal, Renewal::Lease) && now <= held.stalls_at);
+    /// What the lease must be. `None`: nothing is due.
+    fn due_lease(&self, now: i64) -> Option<Lease> {
+        let is_leased = |held: &Held| matches!(held.renewal, Renewal::Lease) && now <= held.stalls_at;
+        let leased = self.held.iter().filter(|(_, held)| is_leased(held));
+        let has_ended = |number: &u64| !self.held.get(number).is_some_and(is_leased);
         let is_due = self.is_in_doubt
-            || self.listed.iter().any(|number| !self.held.contains_key(number))
+            || self.stored.numbers.iter().any(has_ended)
             || leased.clone().any(|(_, held)| held.is_due(now));
-        is_due.then(|| leased.map(|(number, _)| *number).collect())
+        let rests = |(_, held): (&u64, &Held)| held.may_rest && held.stalls_at == i64::MAX;
+        is_due.then(|| Lease {
+            renewed_at: if leased.clone().all(rests) { AT_REST } else { now },
+            numbers: leased.map(|(number, _)| *number).collect(),
+        })
+    }
+
+    /// Whether this lease rests, and is the last that the node has written.
+    fn rests_as(&self, lease: &Lease) -> bool {
+        lease.rests() && !self.is_in_doubt && self.stored == *lease
     }
 
     /// Marks the claims that others have removed from the stored lease.
-    fn note_revocations(&mut self, stored: &Lease) {
-        for number in self.listed.iter().filter(|number| !stored.lists(**number)) {
+    fn note_revocations(&mut self, found: &Lease) {
+        for number in self.stored.numbers.iter().filter(|number| !found.lists(**number)) {
             if let Some(held) = self.held.get_mut(number) {
                 held.longest_silence = i64::MAX;
             }
@@ -137,6 +154,7 @@ impl Liveness {
             renewed_at: now,
             longest_silence: 0,
             stalls_at: i64::MAX,
+            may_rest: false,
             renewal: if has_lease {
                 Renewal::Lease
             } else {
@@ -173,6 +191,9 @@ impl Liveness {
                 (self.wake)();
             }
             let (lease, old) = join(self.renew_lease(), self.renew_old_records()).await;
+            if lease.is_ok() {
+                self.state.lock().tended_at = (self.clock)();
+            }
             lease.and(old)
         })
     }
@@ -180,13 +201,26 @@ impl Liveness {
     async fn renew_lease(&self) -> SqlResult<()> {
         let mut attempts = Attempts::unlimited();
         loop {
-            let renewed_at = (self.clock)();
-            let Some(numbers) = self.state.lock().due_numbers(renewed_at) else {
+            let now = (self.clock)();
+            let Some(mut lease) = self.state.lock().due_lease(now) else {
                 return Ok(());
             };
-            let lease = Lease { renewed_at, numbers };
+            // Only a challenge changes a lease that rests, so its absence counts as a renewal.
+            let rests = self.state.lock().rests_as(&lease);
+            if rests && !self.state.lock().may_be_challenged {
+                self.note_lease(lease, now);
+                return Ok(());
+            }
             let txn = self.store.begin(attempts.begin).await?;
             let found = Lease::load(&*txn, self.node).await?;
+            if rests && found == lease {
+                txn.rollback().await;
+                self.note_lease(lease, now);
+                return Ok(());
+            }
+            if !Feature::RestingLeases.is_enabled(&*txn) {
+                lease.renewed_at = now;
+            }
             lease.store(&*txn, self.node).await?;
             self.state.lock().is_in_doubt = true;
             match txn.commit().await {
@@ -194,20 +228,21 @@ impl Liveness {
                 committed => {
                     // Also after an error: the commit may have listed the revoked claims again.
                     self.state.lock().note_revocations(&found);
-                    return committed.map(|()| self.note_lease(lease));
+                    return committed.map(|()| self.note_lease(lease, now));
                 }
             }
         }
     }
 
-    /// Notes that `lease` is committed.
-    fn note_lease(&self, lease: Lease) {
+    /// Notes that `lease` is committed, and has renewed its claims at this time.
+    fn note_lease(&self, lease: Lease, renewed_at: i64) {
         for number in &lease.numbers {
-            self.note_renewal(*number, lease.renewed_at, false);
+            self.note_renewal(*number, renewed_at, false);
         }
         let mut state = self.state.lock();
         state.is_in_doubt = false;
-        state.listed = lease.numbers;
+        state.may_be_challenged = false;
+        state.stored = lease;
     }
 
     fn note_renewal(&self, number: u64, renewed_at: i64, is_revoked: bool) {
@@ -225,6 +260,7 @@ impl Liveness {
     pub async fn collect_garbage(&self) -> SqlResult<Option<i64>> {
         let txn = self.store.begin(Begin::default()).await?;
         let mut leases = read_range(&*txn, keys::liveness_leases()).await?;
+        leases.retain(|(_, value)| !Lease::decode(value).rests());
         let oldest_kept = (self.clock)().saturating_sub(KEPT_MICROS);
         let time_left = |(_, value): &KeyValue| Lease::decode(value).renewed_at.saturating_sub(oldest_kept);
         let next = leases.iter().map(time_left).min();

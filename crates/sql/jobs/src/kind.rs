@@ -5,6 +5,8 @@ use std::time::Duration;
 /// What a job does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
+    /// Challenges the liveness leases that rest, if their nodes do not vouch for them.
+    Challenges,
     /// Finds the databases that were created or dropped, and wakes the jobs that have work.
     Databases,
     /// Deletes temporary tables of ended sessions, and the rows of dropped tables.
@@ -43,6 +45,7 @@ impl Kind {
     /// The name, the task and the interval in seconds.
     fn row(self) -> (&'static str, Option<&'static str>, u64) {
         match self {
+            Self::Challenges => ("challenges", Some("locks"), 4),
             Self::Databases => ("databases", Some("garbage"), 10),
             Self::Garbage => ("garbage", Some("garbage"), 60),
             Self::Indexes => ("indexes", Some("indexes"), 10),

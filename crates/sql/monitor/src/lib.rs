@@ -18,6 +18,7 @@
 //! | `contention_stats`, `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `jobs` | `meridian.jobs` |
+//! | `leases` | asks which liveness leases have a node |
 //! | `nodes` | `meridian.sql_nodes` |
 //! | `peers` | how a node reaches the others |
 //! | `replication` | `pg_stat_replication` |
@@ -41,6 +42,7 @@ pub mod database;
 pub mod figure;
 mod gather;
 mod jobs;
+mod leases;
 mod metrics;
 mod nodes;
 pub mod peers;
@@ -54,12 +56,13 @@ mod statements;
 mod table_users;
 mod tables;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use meridian_sql_executor::{ExecutionContext, WaitingFunction};
 use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_jobs::Jobs;
 use meridian_sql_transaction::Clock;
@@ -143,6 +146,8 @@ pub struct Monitor {
     pub announcements: Announcements,
     /// The background jobs.
     pub jobs: Jobs,
+    /// The claims of the node. They need one of its jobs, so they are set afterwards.
+    pub liveness: OnceLock<Arc<Liveness>>,
     version: String,
     /// The open sessions.
     pub backends: Arc<Backends>,
@@ -171,6 +176,7 @@ impl Monitor {
             contention: Contention::default(),
             announcements: Announcements::default(),
             jobs: Jobs::default(),
+            liveness: OnceLock::new(),
             version: version.to_owned(),
             backends: Arc::default(),
             // So that a restart does not give out the same pids again.
@@ -214,6 +220,7 @@ impl Monitor {
             contention::Statements::TOPIC => self.reply::<contention::Statements>(question),
             contention::Reset::TOPIC => self.reply::<contention::Reset>(question),
             jobs::List::TOPIC => self.reply::<jobs::List>(question),
+            leases::Vouch::TOPIC => self.reply::<leases::Vouch>(question),
             nodes::Status::TOPIC => self.reply::<nodes::Status>(question),
             replication::Senders::TOPIC => self.reply::<replication::Senders>(question),
             sessions::Sessions::TOPIC => self.reply::<sessions::Sessions>(question),
@@ -240,9 +247,15 @@ impl Monitor {
     }
 
     /// Whether a question should not wait behind others. An operator must be able to terminate the
-    /// sessions that flood this node with them, and to revoke their privileges.
+    /// sessions that flood this node with them, and to revoke their privileges. A late
+    /// answer about a lease costs two commits.
     pub fn is_urgent(question: &[u8]) -> bool {
-        let topics = [signals::Find::TOPIC, signals::Signal::TOPIC, Announcement::TOPIC];
+        let topics = [
+            signals::Find::TOPIC,
+            signals::Signal::TOPIC,
+            Announcement::TOPIC,
+            leases::Vouch::TOPIC,
+        ];
         let envelope = serde_json::from_slice::<Envelope>(question);
         envelope.is_ok_and(|envelope| topics.contains(&envelope.topic.as_str()))
     }

@@ -255,6 +255,7 @@ impl Engine {
         );
         let renewal = monitor.jobs.of_node(Kind::Liveness);
         let liveness = Liveness::new(store.clone(), clock.clone(), move || renewal.wake());
+        let liveness = monitor.liveness.get_or_init(|| liveness).clone();
         Self::sharing(
             (Removals::new(store.clone()), monitor, Arc::default(), liveness),
             0,

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::keys;
 use crate::store::Transaction;
 
+/// The time in a lease that rests, and so the expiry of its claims.
+pub const AT_REST: i64 = i64::MAX;
+
 /// Names a claim in the lease of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimId {
@@ -25,7 +28,7 @@ pub struct Stamp {
 }
 
 /// The record of a node. A missing one lists no claim.
-#[derive(Default)]
+#[derive(Default, PartialEq, Eq)]
 pub(super) struct Lease {
     pub(super) renewed_at: i64,
     /// Ascending.
@@ -52,6 +55,10 @@ impl Lease {
         let mut value = self.renewed_at.to_be_bytes().to_vec();
         value.extend(self.numbers.iter().flat_map(|number| number.to_be_bytes()));
         txn.put(keys::liveness_lease(node), value.into()).await
+    }
+
+    pub(super) fn rests(&self) -> bool {
+        self.renewed_at == AT_REST
     }
 
     pub(super) fn lists(&self, number: u64) -> bool {
@@ -86,7 +93,8 @@ impl Stamp {
         }
     }
 
-    /// When the claim expires, unless it is renewed after the snapshot of `txn`.
+    /// When the claim expires, unless it is renewed after the snapshot of `txn`. [`AT_REST`]: not
+    /// before a further commit.
     pub async fn expiry(self, txn: &dyn Transaction, term_micros: i64) -> SqlResult<i64> {
         let lease = match self.id {
             Some(id) => Lease::load(txn, id.node).await?,

@@ -72,6 +72,7 @@ impl Published {
         let key = self.key.get_or_insert_with(new_key).clone();
         let claim = (count > 0).then(|| engine.liveness.claim(txn, TERM_MICROS));
         if let Some(claim) = &claim {
+            claim.allow_rest();
             let value = [&count.to_be_bytes()[..], &claim.stamp.encode()].concat();
             txn.put(key.clone(), value.into()).await?;
         } else {

@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::liveness::OtherLeases;
 use meridian_sql_ir::store::{Begin, Transaction};
-use meridian_sql_jobs::{Job, Jobs, Kind};
+use meridian_sql_jobs::{Commits, Job, Jobs, Kind};
 use meridian_sql_transaction::has_no_layers;
 use meridian_sql_types::SqlResult;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 
 use super::{Engine, Engines};
@@ -21,6 +24,8 @@ pub(super) struct DatabaseJobs {
     layers: Arc<Job>,
     pub(super) sessions: Arc<Job>,
     pub(super) statistics: Arc<Job>,
+    /// The commits since the last run of the job `liveness`. Only the first database uses it.
+    since_renewal: Mutex<Commits>,
     /// The last versions for which jobs were woken.
     catalog_version: Mutex<Option<Bytes>>,
     pub(super) roles_version: AtomicU64,
@@ -37,6 +42,7 @@ impl DatabaseJobs {
             layers: add(Kind::Layers),
             sessions: add(Kind::Sessions),
             statistics: add(Kind::Statistics),
+            since_renewal: Mutex::new(jobs.commits()),
             catalog_version: Mutex::default(),
             roles_version: AtomicU64::new(0),
             has_had_pins: AtomicBool::new(false),
@@ -67,7 +73,49 @@ impl Engine {
 impl Engines {
     /// Keeps the claims of the node alive. If it is late, the holders of advisory locks are closed.
     pub async fn renew_liveness(&self) -> SqlResult<()> {
+        if self.first.jobs.since_renewal.lock().take() {
+            self.first.liveness.note_commits();
+        }
         self.first.liveness.renew().await
+    }
+
+    /// Challenges each lease at rest for which no node vouches. `known`: what an earlier run has
+    /// read, unless there was a commit since.
+    pub async fn challenge_leases(&self, job: &Job, known: &mut Option<OtherLeases>) -> SqlResult<()> {
+        let first = &self.first;
+        let others = match known {
+            Some(others) => others,
+            None => {
+                let others = first.liveness.others().await?;
+                if others.has_timed {
+                    first.jobs.garbage.wake();
+                }
+                known.insert(others)
+            }
+        };
+        if others.has_timed {
+            job.wake_on_commit();
+        }
+        if others.resting.is_empty() {
+            return Ok(());
+        }
+        tracing::trace!(target: PATHS, path = "lease-rests");
+        // The death of a node is no event.
+        job.wake();
+        let vouched = first.monitor.vouched_leases().await;
+        for node in &others.resting {
+            if vouched.contains(node) || is_broken(Rule::LeaseChallenge) {
+                continue;
+            }
+            tracing::trace!(target: PATHS, path = "lease-challenged");
+            // The terms count from the last run, in which the node may have answered.
+            let silence_micros = job.kind.interval().as_micros() as i64;
+            first.liveness.challenge(*node, silence_micros).await?;
+            self.jobs()
+                .of_node(Kind::Subscriptions)
+                .run_within(Duration::ZERO);
+        }
+        Ok(())
     }
 
     /// For a node whose jobs have stopped: releases what its ended sessions have left. Returns
@@ -114,15 +162,16 @@ impl Engines {
                 engine.jobs().into_iter().for_each(Job::wake);
             }
             subscriptions.wake();
+            self.jobs().of_node(Kind::Challenges).wake();
             self.jobs().wake_for_roles();
         }
         listed.and(result)
     }
 
     async fn find_work_in(&self, engines: &[Arc<Engine>], subscriptions: &Job) -> SqlResult<()> {
-        let mut wanted = Vec::new();
+        let (mut wanted, challenges) = (Vec::new(), self.jobs().of_node(Kind::Challenges));
         let mut ranges = vec![
-            (keys::liveness_leases(), &*self.first.jobs.garbage),
+            (keys::liveness_leases(), &*challenges),
             (keys::unfinished_copies(), &*self.first.jobs.garbage),
             (keys::subscriptions(None), subscriptions),
             (keys::subscription_positions(), subscriptions),

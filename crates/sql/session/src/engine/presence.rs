@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{self, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
+use meridian_sql_ir::liveness::{AT_REST, Claim, OldRecord, Stamp};
 use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::{Begin, KeyValue, Transaction, read_range};
 use meridian_sql_transaction::{CommitPhase, Workspace};
@@ -161,6 +161,7 @@ impl Engine {
                 // Before the schema is committed, others would delete its claim as useless.
                 if descriptor.is_some() {
                     let claim = self.liveness.claim(&*txn, TERM_MICROS);
+                    claim.allow_rest();
                     txn.put(keys::heartbeat(*schema), claim.stamp.encode()).await?;
                     claims.push((*schema, claim));
                 }
@@ -228,6 +229,8 @@ impl Engine {
                 expiries.push((schema, stamp.expiry(&*txn, TERM_MICROS).await?));
             }
             txn.rollback().await;
+            // The challenge of their lease is a commit, which wakes this job.
+            expiries.retain(|(_, expiry)| *expiry != AT_REST);
             let now = (self.clock)();
             let abandoned = self.presence.state.lock().look(expiries, now);
             // The death of their process would be no event.

@@ -36,7 +36,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
-use meridian_sql_ir::liveness::{JobRecord, Runner};
+use meridian_sql_ir::liveness::{AT_REST, JobRecord, Runner};
 use meridian_sql_ir::records::{encode, load_range, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
 use meridian_sql_jobs::Kind;
@@ -62,7 +62,7 @@ pub struct DueSubscription {
 
 impl Engines {
     /// The subscriptions that need a worker. The death of a node is no event, so this schedules the
-    /// job `subscriptions` for when the first claim may expire.
+    /// job `subscriptions` for when the first claim may expire or be challenged.
     pub fn due_subscriptions(&self) -> BoxFuture<'_, SqlResult<Vec<DueSubscription>>> {
         Box::pin(async move {
             let (first, mut due) = (&self.first, Vec::new());
@@ -83,6 +83,10 @@ impl Engines {
                 }
                 let status = Status::load(&*txn, subscription.oid).await?;
                 let expiry = status.stamp().expiry(&*txn, Runner::TERM_MICROS).await?;
+                if expiry == AT_REST {
+                    job.wake_on_commit();
+                    continue;
+                }
                 let left = expiry.saturating_sub((first.clock)());
                 let delay = left.clamp(RECHECK_MICROS, Runner::TERM_MICROS);
                 job.run_within(Duration::from_micros(delay.unsigned_abs()));

@@ -103,6 +103,7 @@ impl Worker {
             return Ok(None);
         }
         let runner = Runner::new(&engine.liveness, &*txn);
+        runner.claim.allow_rest();
         status.copying = None;
         runner.checkpoint(&*txn, key, &mut status).await?;
         if !try_commit(&*txn).await? {

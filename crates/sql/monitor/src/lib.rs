@@ -26,6 +26,7 @@
 //! | `pids`, `signals` | finds a session by its pid; cancels and terminates it |
 //! | `statement_table`, `call_counters` | counts the calls of statements |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
+//! | `subscriptions` | `pg_stat_subscription` |
 //! | `table_users` | waits for the open transactions that have used a table |
 //! | `tables` | the counts of databases, tables and indexes |
 //!
@@ -53,6 +54,7 @@ mod signals;
 mod sizes;
 pub mod statement_table;
 mod statements;
+mod subscriptions;
 mod table_users;
 mod tables;
 
@@ -93,6 +95,7 @@ pub static RELATIONS: &[&[Relation]] = &[
     replication::RELATIONS,
     sessions::RELATIONS,
     statements::RELATIONS,
+    subscriptions::RELATIONS,
 ];
 
 /// The functions apart from [`WAITING_FUNCTIONS`].

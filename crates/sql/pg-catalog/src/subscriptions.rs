@@ -1,13 +1,12 @@
 //! Subscriptions. Their workers store what is shown here, so all nodes show the same.
 
-use meridian_sql_ir::catalog::subscriptions::{Failure, Status, SubscriptionState};
+use meridian_sql_ir::catalog::subscriptions::SubscriptionState;
 use meridian_sql_ir::catalog::{Database, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::{bootstrap_user, role_oid};
 use meridian_sql_ir::system::{Needs, Relation};
-use meridian_sql_types::context::backend_pid;
+use meridian_sql_types::Oid;
 use meridian_sql_types::types::opaque::lsn::lsn;
-use meridian_sql_types::{Datum, Oid};
 
 use crate::declare::{NULL, relation};
 
@@ -40,22 +39,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         srrows: int8 = is_superuser(env).then_some(table.rows),
     },
     relation! {
-        PG_CATALOG.pg_stat_subscription = 12244, needs = Needs::Subscriptions;
-        |env| for SubscriptionState { subscription, position, status, .. } in &env.catalog.subscriptions;
-        subid: oid = subscription.oid,
-        subname: name = &subscription.name,
-        pid: int4 = running(env, status).map(|status| backend_pid(status.worker)),
-        relid: oid = running(env, status).and_then(|status| status.copying).map(|(table, _)| table),
-        received_lsn: pg_lsn = (status.received > 0).then(|| lsn(status.received)),
-        last_msg_send_time: timestamptz = status.message_times.map(|(sent, _)| Datum::TimestampTz(sent)),
-        last_msg_receipt_time: timestamptz = status.message_times.map(|(_, got)| Datum::TimestampTz(got)),
-        latest_end_lsn: pg_lsn = (position.lsn > 0).then(|| lsn(position.lsn)),
-        latest_end_time: timestamptz = (position.lsn > 0).then_some(Datum::TimestampTz(position.time)),
-        last_error: text = status.failure.as_ref().map(|failure| message(env, failure)),
-        last_error_code: text = status.failure.as_ref().map(|failure| &failure.code),
-        last_error_time: timestamptz = status.failure.as_ref().map(|failure| Datum::TimestampTz(failure.time)),
-    },
-    relation! {
         PG_CATALOG.pg_stat_subscription_stats = 12336, needs = Needs::Subscriptions;
         |env| for SubscriptionState { subscription, status, .. } in &env.catalog.subscriptions;
         subid: oid = subscription.oid,
@@ -79,7 +62,10 @@ fn tables(env: &Env) -> Vec<SubscribedTable> {
     let mut all = Vec::new();
     for listed in &env.catalog.subscriptions {
         let subscription = &listed.subscription;
-        let copying = running(env, &listed.status).and_then(|status| status.copying);
+        let copying = listed
+            .status
+            .running(env.context.clock_time())
+            .and_then(|status| status.copying);
         for (oid, copy) in subscription.tables.iter().copied() {
             if subscription.database != env.catalog.database.number || env.catalog.table(oid).is_none() {
                 continue;
@@ -102,10 +88,6 @@ fn tables(env: &Env) -> Vec<SubscribedTable> {
     all
 }
 
-fn running<'a>(env: &Env, status: &'a Status) -> Option<&'a Status> {
-    (status.worker != 0 && status.until > env.context.clock_time()).then_some(status)
-}
-
 /// `pg_dump` refuses an owner that `pg_roles` lacks: a removed user, or without TLS most names.
 fn owner(env: &Env, name: &str) -> Oid {
     let context = &env.context;
@@ -117,12 +99,4 @@ fn owner(env: &Env, name: &str) -> Oid {
 
 fn is_superuser(env: &Env) -> bool {
     env.context.roles.is_superuser(&env.context.user)
-}
-
-/// It may show rows, and the publisher's address.
-fn message<'a>(env: &Env, failure: &'a Failure) -> &'a str {
-    match is_superuser(env) {
-        true => &failure.message,
-        false => "<insufficient privilege>",
-    }
 }

@@ -160,6 +160,11 @@ impl JobRecord for Status {
 }
 
 impl Status {
+    /// Itself, if it has a worker at this time. `until` must be the expiry of the claim.
+    pub fn running(&self, now: i64) -> Option<&Self> {
+        (self.worker != 0 && self.until > now).then_some(self)
+    }
+
     /// Reads the status of a subscription.
     pub async fn load(txn: &dyn Transaction, subscription: Oid) -> SqlResult<Self> {
         let stored: Option<Self> = load(txn, keys::subscription_status(subscription)).await?;

@@ -70,6 +70,7 @@ use meridian_sql_jobs::Jobs;
 use meridian_sql_transaction::Clock;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -151,6 +152,8 @@ pub struct Monitor {
     pub jobs: Jobs,
     /// The claims of the node. They need one of its jobs, so they are set afterwards.
     pub liveness: OnceLock<Arc<Liveness>>,
+    /// The keepalives that the workers of subscriptions have received.
+    pub keepalives: Mutex<subscriptions::Keepalives>,
     version: String,
     /// The open sessions.
     pub backends: Arc<Backends>,
@@ -180,6 +183,7 @@ impl Monitor {
             announcements: Announcements::default(),
             jobs: Jobs::default(),
             liveness: OnceLock::new(),
+            keepalives: Mutex::default(),
             version: version.to_owned(),
             backends: Arc::default(),
             // So that a restart does not give out the same pids again.
@@ -232,6 +236,7 @@ impl Monitor {
             statements::Entries::TOPIC => self.reply::<statements::Entries>(question),
             statements::Evictions::TOPIC => self.reply::<statements::Evictions>(question),
             statements::Reset::TOPIC => self.reply::<statements::Reset>(question),
+            subscriptions::Received::TOPIC => self.reply::<subscriptions::Received>(question),
             table_users::Users::TOPIC => self.reply::<table_users::Users>(question),
             tables::OfDatabases::TOPIC => self.reply::<tables::OfDatabases>(question),
             tables::OfRelations::TOPIC => self.reply::<tables::OfRelations>(question),

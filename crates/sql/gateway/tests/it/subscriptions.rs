@@ -18,11 +18,13 @@ use meridian_sql::catalog::keys;
 use meridian_sql::conninfo::Conninfo;
 use meridian_sql::engine::{Engine, Engines, Options};
 use meridian_sql::execute::TempSpace;
+use meridian_sql::jobs::Kind;
 use meridian_sql::publisher::Subscriber;
 use meridian_sql::session::Session;
 use meridian_sql::store::{Begin, Store, read_range};
 use meridian_sql::transaction::{Clock, Thresholds};
 use meridian_sql_gateway::ClientStore;
+use meridian_types::ClusterVersion;
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
@@ -329,7 +331,7 @@ async fn the_commit_of_a_block_wakes_the_job_that_starts_workers() {
     run(&engine(&cluster, "one", 0), create).await;
     let own = engine(&cluster, "one", 0);
     let node = Engines::new(own.clone());
-    let job = node.jobs().of_node(meridian_sql::jobs::Kind::Subscriptions);
+    let job = node.jobs().of_node(Kind::Subscriptions);
     for (end, state) in [("ROLLBACK", "idle"), ("COMMIT", "scheduled")] {
         run(&own, &format!("BEGIN; ALTER SUBSCRIPTION s ENABLE; {end}")).await;
         assert_eq!(job.status(0).state, state);
@@ -366,7 +368,7 @@ async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
 }
 
 #[tokio::test]
-async fn keepalives_without_news_are_stored_twice_a_minute() {
+async fn an_idle_worker_stores_keepalives_until_version_22_and_then_rests_until_a_challenge() {
     let (server, _) = Server::with_engine(Options::default()).await;
     let publisher = Publisher::start().await;
     let client = server.connect().await;
@@ -374,8 +376,15 @@ async fn keepalives_without_news_are_stored_twice_a_minute() {
     let second = Arc::new(AtomicI64::new(0));
     let shown = second.clone();
     let clock = Arc::new(move || shown.load(SeqCst) * 1_000_000);
-    let own = engine_with(&server.cluster, "one", clock);
+    let cluster = &server.cluster;
+    cluster.relay.set_version(ClusterVersion::RESTING_LEASES.0 - 1);
+    let options = Options {
+        subscriber: Some(Arc::new(Process("one"))),
+        ..Options::default()
+    };
+    let own = Engine::new(Arc::new(ClientStore::new(cluster.relay.client())), clock, options);
     run(&own, &publisher.subscription("copy_data = false")).await;
+    let beside = Server::of_engine(cluster.clone(), own.clone()).await;
     let node = Engines::new(own);
     let work = tokio::spawn(node.due_subscriptions().await.unwrap().remove(0).work);
     let stored = "SELECT extract(epoch FROM last_msg_receipt_time - '2000-01-01Z')::int
@@ -389,6 +398,30 @@ async fn keepalives_without_news_are_stored_twice_a_minute() {
         publisher.answer_pings(2, lsn).await;
         eventually(&client, stored, expected).await;
     }
+
+    cluster.relay.set_version(ClusterVersion::RESTING_LEASES.0);
+    let at_minute = |minute| Engines::new(engine(cluster, "one", minute));
+    let is_due = async |minute| !at_minute(minute).due_subscriptions().await.unwrap().is_empty();
+    let job = node.jobs().of_node(Kind::Subscriptions);
+    while is_due(60).await {
+        // After a run of this job, the worker finds that it only waits.
+        job.run(Box::pin(async { Ok(()) })).await;
+        publisher.answer_pings(1, LATER + 1).await;
+        assert!(second.fetch_add(2, SeqCst) < 58, "the lease does not rest");
+        node.renew_liveness().await.unwrap();
+    }
+    for now in [60, 80] {
+        second.store(now, SeqCst);
+        node.renew_liveness().await.unwrap();
+    }
+    publisher.answer_pings(2, LATER + 1).await;
+    eventually(&beside.connect().await, stored, "80").await;
+    assert_eq!(answer(&client, stored).await, "31");
+
+    let other = at_minute(60);
+    let job = other.jobs().of_node(Kind::Challenges);
+    other.challenge_leases(&job, &mut None).await.unwrap();
+    assert!(!is_due(60).await && is_due(61).await);
     work.abort();
 }
 

@@ -69,6 +69,8 @@ impl Engines {
             let txn = first.store.begin(Begin::default()).await?;
             let all: Vec<Subscription> = load_range(&*txn, keys::subscriptions(None)).await?;
             let mut has_written = forget_dropped(&*txn, &all).await?;
+            let exists = |oid: u32| all.iter().any(|subscription| subscription.oid.0 == oid);
+            first.monitor.keepalives.lock().retain(|oid, _| exists(*oid));
             let job = self.jobs().of_node(Kind::Subscriptions);
             for mut subscription in all {
                 if !subscription.is_enabled {

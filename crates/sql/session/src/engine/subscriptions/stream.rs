@@ -27,7 +27,7 @@ use crate::engine::client::EngineSession;
 
 /// How often at most the position is committed while nothing is published.
 const IDLE_MICROS: i64 = 500_000;
-/// How often the status shows a keepalive without news, as in PostgreSQL. Each costs a commit.
+/// Before cluster version 22: how often the status shows a keepalive without news.
 const KEEPALIVE_MICROS: i64 = 30_000_000;
 
 struct Stream<'a> {
@@ -127,11 +127,16 @@ impl Stream<'_> {
         let (worker, Received { lsn, time, message }) = (self.worker, received);
         {
             let (now, mut status) = (worker.now(), worker.status.lock());
-            let is_recent = |(_, shown): (i64, i64)| now.saturating_sub(shown) < KEEPALIVE_MICROS;
+            let is_recent = |(_, shown): (i64, i64)| {
+                !worker.stores_keepalives.load(Relaxed) || now.saturating_sub(shown) < KEEPALIVE_MICROS
+            };
             let has_news = lsn > status.received || !matches!(message, Message::Keepalive);
             if has_news || !status.message_times.is_some_and(is_recent) {
                 status.received = status.received.max(lsn);
                 status.message_times = Some((time, now));
+            } else {
+                let mut keepalives = worker.engine.monitor.keepalives.lock();
+                keepalives.insert(worker.subscription.oid.0, (time, now));
             }
         }
         match (message, self.current) {

@@ -1,12 +1,13 @@
 //! The worker of a subscription: its claim, the fence of its transactions, and its errors.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::subscriptions::{Failure, Position, Status, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::records::{decode, encode, load, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction};
@@ -43,6 +44,8 @@ pub(super) struct Worker {
     definition: Bytes,
     /// What the next report stores.
     pub(super) status: Mutex<Status>,
+    /// Whether the cluster version is one in which nodes do not ask each other for keepalives.
+    pub(super) stores_keepalives: AtomicBool,
     runner: Runner,
     /// The committed position.
     pub(super) position: AtomicU64,
@@ -115,6 +118,7 @@ impl Worker {
             subscription,
             definition,
             status: Mutex::new(status),
+            stores_keepalives: AtomicBool::new(true),
             runner,
             position: AtomicU64::new(0),
             applying: Mutex::default(),
@@ -149,6 +153,8 @@ impl Worker {
         let Some(stored) = self.own_status(&*txn).await?.filter(|_| is_current) else {
             return Ok(false);
         };
+        let are_asked_for = Feature::RestingLeases.is_enabled(&*txn);
+        self.stores_keepalives.store(!are_asked_for, Relaxed);
         let mut status = self.status.lock().clone();
         status.until = stored.until;
         // Before cluster version 10, only these writes renew the claim.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use meridian_client::Expiry;
@@ -66,8 +68,18 @@ async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
     }
     psql(
         &cluster.postgres("main"),
-        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)",
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);
+         ALTER DATABASE meridian CONNECTION LIMIT 9",
     );
+    // This session has claims, for which the other nodes ask its node.
+    let mut pooled = Command::new("psql")
+        .args(["-XAtq", &cluster.postgres("n3")])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut input = pooled.stdin.take().unwrap();
+    writeln!(input, "LISTEN x; CREATE TEMP TABLE mine AS SELECT 7;").unwrap();
     let admin = cluster.client().await;
     let day = Expiry::Ttl(Duration::from_secs(24 * 60 * 60));
     admin.put_expiring("ann/key", "value", day).await.unwrap();
@@ -98,6 +110,9 @@ async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
     }
     assert!(admin.get("ann/key").await.unwrap().is_some());
     assert_eq!(psql(&cluster.postgres("n2"), "SELECT id FROM t"), "1");
+    writeln!(input, "TABLE mine;").unwrap();
+    drop(input);
+    assert_eq!(pooled.wait_with_output().unwrap().stdout, b"7\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,16 +7,44 @@ mod waits;
 use std::future::pending;
 use std::task::Waker;
 
+use bytes::Bytes;
 use meridian_client::fake::FakeCluster;
 use meridian_client::{Builder, Key};
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::EngineSession;
 use meridian_sql::jobs::Status;
+use meridian_sql::peers::{Peer, Peers};
 use meridian_sql::session::Session;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::Responder;
+
+/// Reaches one other node.
+#[derive(Debug)]
+struct Link(Responder);
+
+fn peer(name: &str) -> Peer {
+    Peer {
+        name: name.to_owned(),
+        region: String::new(),
+    }
+}
+
+impl Peers for Link {
+    fn own(&self) -> Peer {
+        peer("own")
+    }
+
+    fn others(&self) -> Vec<Peer> {
+        vec![peer("other")]
+    }
+
+    fn ask<'a>(&'a self, _: &'a Peer, question: Bytes) -> BoxFuture<'a, Result<Bytes, String>> {
+        self.0.answer(question)
+    }
+}
 
 struct Node {
     tasks: Arc<Tasks>,
@@ -26,6 +54,15 @@ struct Node {
 impl Node {
     fn start(cluster: &FakeCluster) -> Self {
         Self::with_options(cluster, Options::within(Arc::default()))
+    }
+
+    /// Two nodes that can call each other.
+    fn linked(cluster: &FakeCluster) -> [Self; 2] {
+        let [a, b] = [(); 2].map(|()| Responder::default());
+        [(a.clone(), b.clone()), (b, a)].map(|(own, other)| {
+            let options = Options::within(Arc::default()).peers(Arc::new(Link(other)), own);
+            Self::with_options(cluster, options)
+        })
     }
 
     /// The count of the store's commits takes the place of the journal.
@@ -96,11 +133,15 @@ async fn run(session: &mut EngineSession, text: &str) -> SqlResult<()> {
 #[tokio::test(start_paused = true)]
 async fn an_idle_node_begins_no_transaction_and_its_listener_misses_nothing() {
     let cluster = FakeCluster::new();
-    let [a, b] = [(); 2].map(|()| Node::start(&cluster));
+    let [a, b] = Node::linked(&cluster);
     let mut listener = a.session("meridian", "CREATE DATABASE shop; LISTEN x").await;
-    let work = "CREATE TABLE t AS SELECT generate_series(1, 100); CREATE TABLE u (); DROP TABLE u";
-    let _pooled = a.session("shop", work).await;
-    let mut sender = b.session("meridian", "CREATE ROLE ann").await;
+    let work = "CREATE TABLE t AS SELECT generate_series(1, 100); CREATE TABLE u (); DROP TABLE u;
+        CREATE EXTENSION vector; CREATE TABLE v AS SELECT ARRAY[n, 1]::vector(2) e FROM generate_series(1, 9) n;
+        CREATE INDEX ON v USING ivfflat (e)";
+    let mut pooled = a.session("shop", work).await;
+    let mut sender = b
+        .session("meridian", "CREATE ROLE ann LOGIN CONNECTION LIMIT 1")
+        .await;
     // No commit follows this notification until the garbage collector deletes it.
     pass(80).await;
     run(&mut sender, "NOTIFY x, '1'").await.unwrap();
@@ -116,6 +157,16 @@ async fn an_idle_node_begins_no_transaction_and_its_listener_misses_nothing() {
     let before = counts();
     pass(3_600).await;
     assert_eq!(counts(), before);
+
+    // With claims, some jobs look at the memory of their node, and the nodes call each other.
+    let claims = "CREATE TEMP TABLE mine (); ALTER DATABASE shop CONNECTION LIMIT 5";
+    run(&mut pooled, claims).await.unwrap();
+    let _ann = b.tasks.engines.opened()[0].connect("ann", "", &[]).await.unwrap();
+    pass(300).await;
+    let (_, begun) = counts();
+    pass(600).await;
+    assert_eq!(counts().1, begun);
+    run(&mut pooled, "TABLE mine").await.unwrap();
     assert!(a.job(Kind::SlotReports).runs >= 60);
     let trimmed = cluster.client().get(Key(keys::notifications())).await.unwrap();
     assert!(trimmed.is_some());
@@ -138,7 +189,7 @@ async fn an_idle_node_begins_no_transaction_and_its_listener_misses_nothing() {
 #[tokio::test(start_paused = true)]
 async fn claims_of_an_idle_session_last_until_its_node_dies() {
     let cluster = FakeCluster::new();
-    let [mut a, b] = [(); 2].map(|()| Node::start(&cluster));
+    let [mut a, b] = Node::linked(&cluster);
     let mut holder = a.session("meridian", "").await;
     let mut other = b.session("meridian", "").await;
     let tables = |count: u8| {
@@ -148,6 +199,7 @@ async fn claims_of_an_idle_session_last_until_its_node_dies() {
     for claim in [
         "CREATE TEMP TABLE mine ()",
         "DO $$ BEGIN PERFORM pg_advisory_lock(7); END $$",
+        "DO $$ BEGIN PERFORM pg_advisory_unlock(7); END $$",
     ] {
         run(&mut holder, claim).await.unwrap();
         pass(300).await;

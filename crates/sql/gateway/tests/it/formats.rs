@@ -7,9 +7,15 @@ mod collations;
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use meridian_client::{KeyRange, ScanOptions};
+use meridian_sql::Oid;
 use meridian_sql::catalog::keys;
+use meridian_sql::liveness::{AT_REST, Liveness, Stamp};
+use meridian_sql::store::{Begin, Store};
+use meridian_sql_gateway::ClientStore;
 use meridian_types::ClusterVersion;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
@@ -573,6 +579,40 @@ async fn stamps_and_large_objects_need_their_cluster_version() {
     cluster.relay.set_version(ClusterVersion::FURTHER_OBJECTS.0);
     assert_eq!(rows(&cluster, read).await, second);
     assert_eq!(rows(&cluster, update).await, rows(&cluster, read).await);
+}
+
+#[tokio::test]
+async fn a_liveness_lease_at_rest_is_read() {
+    const TERM_MICROS: i64 = 10;
+    let key = keys::heartbeat(Oid(7));
+    if is_to_be_written("resting-lease") {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        let (store, time) = (Arc::new(ClientStore::new(cluster.store())), AtomicI64::new(0));
+        let clock = Arc::new(move || time.fetch_add(TERM_MICROS, Ordering::Relaxed));
+        let liveness = Liveness::new(store.clone(), clock, || ());
+        let txn = store.begin(Begin::default()).await.unwrap();
+        txn.get(vec![key.clone()], false).await.unwrap();
+        let claim = liveness.claim(&*txn, TERM_MICROS);
+        claim.allow_rest();
+        txn.put(key.clone(), claim.stamp.encode()).await.unwrap();
+        txn.commit().await.unwrap();
+        liveness.renew().await.unwrap();
+        write_fixture("resting-lease", &cluster, Vec::new()).await;
+    }
+    let (cluster, _) = load("resting-lease").await;
+    let store = Arc::new(ClientStore::new(cluster.store()));
+    let expiry = async || {
+        let txn = store.begin(Begin::only_reading()).await.unwrap();
+        let found = txn.get(vec![key.clone()], false).await.unwrap();
+        let stamp = Stamp::decode(found[0].as_ref().unwrap());
+        stamp.expiry(&*txn, TERM_MICROS).await.unwrap()
+    };
+    assert_eq!(expiry().await, AT_REST);
+    let other = Liveness::new(store.clone(), Arc::new(|| 1_000), || ());
+    for node in other.others().await.unwrap().resting {
+        other.challenge(node, 4).await.unwrap();
+    }
+    assert_eq!(expiry().await, 1_000 - 4 + TERM_MICROS);
 }
 
 /// These keys are never stored with a value, so no file can hold them.

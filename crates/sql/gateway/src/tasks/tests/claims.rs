@@ -25,7 +25,7 @@ async fn is_true(session: &mut EngineSession, condition: &str) -> bool {
     result.is_ok()
 }
 
-async fn count(cluster: &FakeCluster, (start, end): (bytes::Bytes, bytes::Bytes)) -> usize {
+async fn count(cluster: &FakeCluster, (start, end): (Bytes, Bytes)) -> usize {
     let range = KeyRange::new(Key(start), Key(end));
     cluster
         .client()
@@ -90,22 +90,81 @@ async fn a_failed_release_frees_its_lock_and_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_count_of_connections_ends_with_its_node_and_returns_with_it() {
     let (_cluster, mut a, b) = two_nodes(true);
-    drop(
-        a.session("meridian", "CREATE ROLE ann LOGIN CONNECTION LIMIT 1")
-            .await,
-    );
-    let connect = async |node: &Node| node.tasks.engines.opened()[0].connect("ann", "", &[]).await;
-    let _holder = connect(&a).await.unwrap();
+    drop(a.session("meridian", LIMITED).await);
+    let _holder = log_in(&a).await.unwrap();
     pass(100).await;
     a.running.abort_all();
     pass(20).await;
-    assert_eq!(connect(&b).await.err().unwrap().code, "53300");
+    assert_eq!(log_in(&b).await.err().unwrap().code, "53300");
     pass(11).await;
-    drop(connect(&b).await.unwrap());
+    drop(log_in(&b).await.unwrap());
     let tasks = a.tasks.clone();
     a.running.spawn(async move { tasks.run().await });
     pass(100).await;
-    assert_eq!(connect(&b).await.err().unwrap().code, "53300");
+    assert_eq!(log_in(&b).await.err().unwrap().code, "53300");
+}
+
+const LIMITED: &str = "CREATE ROLE ann LOGIN CONNECTION LIMIT 1";
+
+async fn log_in(node: &Node) -> SqlResult<EngineSession> {
+    node.tasks.engines.opened()[0].connect("ann", "", &[]).await
+}
+
+async fn commits_within(cluster: &FakeCluster, seconds: u64) -> u64 {
+    let before = cluster.counters().commits;
+    pass(seconds).await;
+    (cluster.counters().commits - before) as u64
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_dies_at_rest_loses_its_claims_after_their_term() {
+    let cluster = FakeCluster::new();
+    let [a, b] = Node::linked(&cluster);
+    drop(a.session("meridian", LIMITED).await);
+    let _holder = log_in(&a).await.unwrap();
+    pass(100).await;
+    assert_eq!(commits_within(&cluster, 100).await, 0);
+    drop(a);
+    pass(25).await;
+    assert_eq!(log_in(&b).await.err().unwrap().code, "53300");
+    pass(6).await;
+    drop(log_in(&b).await.unwrap());
+    pass(3_800).await;
+    assert_eq!(count(&cluster, keys::liveness_leases()).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_be_asked_keeps_its_claims_by_answering_challenges() {
+    let (cluster, a, b) = two_nodes(true);
+    let mut holder = a
+        .session("meridian", &format!("{LIMITED}; CREATE TEMP TABLE mine ()"))
+        .await;
+    let _ann = log_in(&a).await.unwrap();
+    pass(100).await;
+    for _ in 0..30 {
+        assert!(commits_within(&cluster, 13).await > 0);
+        assert_eq!(log_in(&b).await.err().unwrap().code, "53300");
+    }
+    assert!(is_true(&mut holder, "NOT EXISTS (TABLE mine)").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_rests_neither_before_version_22_nor_with_an_advisory_lock() {
+    let cluster = FakeCluster::new();
+    cluster.set_cluster_version(21);
+    let [a, _b] = Node::linked(&cluster);
+    let mut holder = a.session("meridian", "CREATE TEMP TABLE mine ()").await;
+    let rests = async || {
+        pass(100).await;
+        commits_within(&cluster, 30).await == 0
+    };
+    assert!(!rests().await);
+    cluster.set_cluster_version(22);
+    assert!(rests().await);
+    run(&mut holder, LOCK).await.unwrap();
+    assert!(!rests().await);
+    run(&mut holder, &LOCK.replace("_lock", "_unlock")).await.unwrap();
+    assert!(rests().await);
 }
 
 #[tokio::test(start_paused = true)]

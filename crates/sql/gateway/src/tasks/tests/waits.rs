@@ -1,47 +1,14 @@
 //! A statement that waits for another builder of an index reads nothing until there is a reason.
 
-use bytes::Bytes;
 use meridian_sql::catalog::Job as Build;
-use meridian_sql::peers::{Peer, Peers};
 use meridian_sql::store::{Begin, Store};
 
 use super::*;
-use crate::{ClientStore, Responder};
+use crate::ClientStore;
 
-/// Reaches one other node.
-#[derive(Debug)]
-struct Link(Responder);
-
-fn peer(name: &str) -> Peer {
-    Peer {
-        name: name.to_owned(),
-        region: String::new(),
-    }
-}
-
-impl Peers for Link {
-    fn own(&self) -> Peer {
-        peer("own")
-    }
-
-    fn others(&self) -> Vec<Peer> {
-        vec![peer("other")]
-    }
-
-    fn ask<'a>(&'a self, _: &'a Peer, question: Bytes) -> BoxFuture<'a, Result<Bytes, String>> {
-        self.0.answer(question)
-    }
-}
-
-/// Two nodes without background jobs. The first can call the second.
+/// Two nodes without background jobs.
 fn linked_nodes(cluster: &FakeCluster) -> [Node; 2] {
-    let second = Options::within(Arc::default());
-    let first = Options {
-        peers: Some(Arc::new(Link(second.responder.clone()))),
-        ..Options::within(Arc::default())
-    };
-    [first, second].map(|options| {
-        let mut node = Node::with_options(cluster, options);
+    Node::linked(cluster).map(|mut node| {
         node.running.abort_all();
         node
     })

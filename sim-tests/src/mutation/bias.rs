@@ -240,6 +240,7 @@ impl Mutation {
                 "SQL clients with advisory locks and commit tokens, no faults",
                 sql::using_session_locks,
             ),
+            Self::Rule(Rule::LeaseChallenge) => ("idle SQL clients, nodes that crash", sql::lodging),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
                 ("SQL clients with foreign keys, lost locks", sql::losing_parents)

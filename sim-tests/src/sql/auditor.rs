@@ -174,6 +174,10 @@ async fn abandoned(
         let what = "the advisory lock has outlived its sessions".to_owned();
         return Ok(Some(("SQL: abandoned claims expire", what)));
     }
+    if let Some(node) = inspector.resting_leases().await?.first() {
+        let what = format!("the liveness lease {node} rests, although it has no holder");
+        return Ok(Some(("SQL: abandoned claims expire", what)));
+    }
     let text = "SELECT count(*) FROM sys.jobs WHERE status NOT IN ('completed', 'failed', 'cancelled')";
     let builds = integer(&session.run(text).await?, 0);
     Ok((builds > 0).then(|| ("SQL: abandoned index builds end", format!("{builds} still run"))))

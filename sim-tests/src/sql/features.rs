@@ -10,9 +10,11 @@
 //! | `session_locks` | two holders of a session advisory lock never overlap, unless one was closed |
 //! | `handovers`, beside `session_locks` | a holder sees the work of the last one, or fails |
 //! | `receipts`, beside `session_locks` | a commit token tells the outcome of all attempts |
+//! | `lodgers`, beside each, under faults | no liveness lease rests without its holders |
 
 mod databases;
 mod handovers;
+mod lodgers;
 mod receipts;
 mod renames;
 mod roles;
@@ -73,7 +75,15 @@ impl Feature {
         let working = &process.control.working;
         working.set(working.get() + 1);
         process.notes.ready().await;
-        let verdict = match self {
+        let lodgers = until(process, Phase::Finish, lodgers::run(process));
+        if let Err(what) = try_join(self.work(process), lodgers).await {
+            process.notes.report(self.rule(), what);
+        }
+        working.set(working.get() - 1);
+    }
+
+    async fn work(self, process: &Process) -> Verdict {
+        match self {
             Self::Databases => {
                 let changes = join(renames::run(process), stamps::run(process));
                 let both = try_join(databases::run(process), changes.map(Ok));
@@ -86,11 +96,7 @@ impl Feature {
                 let both = try_join(session_locks::run(process), others.map(Ok));
                 until(process, Phase::Finish, both.map_ok(drop)).await
             }
-        };
-        if let Err(what) = verdict {
-            process.notes.report(self.rule(), what);
         }
-        working.set(working.get() - 1);
     }
 }
 

@@ -7,6 +7,7 @@ use meridian_client::{Client, Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::{self, Catalog, FIRST_AHEAD, keys};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::error::state;
+use meridian_sql::liveness::Liveness;
 use meridian_sql::store::{Begin, Store};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_sql_gateway::ClientStore;
@@ -45,6 +46,13 @@ impl Inspector {
     /// Deletes what the nodes would take for garbage a day later.
     pub(super) async fn collect_tomorrow(&self) -> SqlResult<()> {
         self.engine.collect_garbage().await
+    }
+
+    /// The nodes whose liveness leases rest.
+    pub(super) async fn resting_leases(&self) -> SqlResult<Vec<u64>> {
+        let store = Arc::new(ClientStore::new(self.client.clone()));
+        let outsider = Liveness::new(store, Arc::new(|| 0), || ());
+        Ok(outsider.others().await?.resting)
     }
 
     /// Describes a layer, or a key of a large commit that no table or index owns.

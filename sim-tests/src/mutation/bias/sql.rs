@@ -249,6 +249,15 @@ pub(super) fn using_session_locks(plan: &mut Plan) {
     racing(plan, clients);
 }
 
+/// A node must live for six seconds before its lease rests.
+pub(super) fn lodging(plan: &mut Plan) {
+    revoking(plan);
+    plan.is_quiet = false;
+    plan.faults.sql_crash = Some(Duration::from_secs(8));
+    plan.chaos = Duration::from_secs(20);
+    plan.think = Duration::from_millis(500);
+}
+
 /// Statements form groups only in the seeds with several regions.
 pub(super) fn transferring(plan: &mut Plan) {
     racing(plan, SqlClients::waiting(&[Work::Transfers]));

@@ -113,7 +113,7 @@ async fn log_in(node: &Node) -> SqlResult<EngineSession> {
 async fn commits_within(cluster: &FakeCluster, seconds: u64) -> u64 {
     let before = cluster.counters().commits;
     pass(seconds).await;
-    (cluster.counters().commits - before) as u64
+    cluster.counters().commits - before
 }
 
 #[tokio::test(start_paused = true)]

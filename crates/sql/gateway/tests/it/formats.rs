@@ -293,9 +293,9 @@ async fn vectors_get_the_entries_that_were_stored_for_them() {
         vector(47)
     );
     assert_eq!(rows(&cluster, &query).await, ["7", "[1.5,-0]|{2:-1,4000:3}/5000"]);
-    let store = meridian_sql_gateway::ClientStore::new(cluster.store());
-    let clock = std::sync::Arc::new(|| 0);
-    let engine = meridian_sql::engine::Engine::new(std::sync::Arc::new(store), clock, Default::default());
+    let store = ClientStore::new(cluster.store());
+    let clock = Arc::new(|| 0);
+    let engine = meridian_sql::engine::Engine::new(Arc::new(store), clock, Default::default());
     assert_eq!(engine.verify().await.unwrap(), [""; 0]);
 }
 

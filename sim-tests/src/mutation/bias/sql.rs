@@ -254,6 +254,7 @@ pub(super) fn lodging(plan: &mut Plan) {
     revoking(plan);
     plan.is_quiet = false;
     plan.faults.sql_crash = Some(Duration::from_secs(8));
+    plan.faults.max_down = 1;
     plan.chaos = Duration::from_secs(20);
     plan.think = Duration::from_millis(500);
 }

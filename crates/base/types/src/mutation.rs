@@ -416,6 +416,8 @@ rules! {
     TokenId = "token-id",
     /// SQL: whoever is granted an advisory lock sees what its last holder has committed.
     AdvisoryHandover = "advisory-handover",
+    /// SQL: a liveness lease that rests is challenged if no node vouches for it.
+    LeaseChallenge = "lease-challenge",
 }
 
 /// Whether this build can break rules.

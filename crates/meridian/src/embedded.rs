@@ -116,7 +116,13 @@ impl Cluster {
     /// [`Error::InUse`] if another process uses the directory; a failed file operation or address;
     /// regions or ranges that differ from those that the directory was created with.
     pub fn start(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::launch(options, None))
+        Box::pin(Self::launch(options, None, None))
+    }
+
+    /// Like [`Self::start`], with this clock in place of the machine's. For tests.
+    #[doc(hidden)]
+    pub fn start_with_clock(options: Options, clock: SharedClock) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(Self::launch(options, None, Some(clock)))
     }
 
     /// Like [`Self::start`], and serves the web console at this address. Port 0 chooses a free
@@ -128,10 +134,14 @@ impl Cluster {
         options: Options,
         address: SocketAddr,
     ) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::launch(options, Some(address)))
+        Box::pin(Self::launch(options, Some(address), None))
     }
 
-    async fn launch(options: Options, console_address: Option<SocketAddr>) -> Result<Self, Error> {
+    async fn launch(
+        options: Options,
+        console_address: Option<SocketAddr>,
+        clock: Option<SharedClock>,
+    ) -> Result<Self, Error> {
         for (name, value) in &options.sql_settings {
             meridian_sql_gateway::check_default(name, value)
                 .map_err(|error| Error::Usage(error.message.clone()))?;
@@ -140,7 +150,7 @@ impl Cluster {
         let lock = DirectoryLock::acquire(&options.data_dir)?;
         let seed = options.seed.unwrap_or_else(rand::random);
         let mut seeds = StdRng::seed_from_u64(seed);
-        let clock = serve::clock(CLOCK, &options.settings)?;
+        let clock = clock.map_or_else(|| serve::clock(CLOCK, &options.settings), Ok)?;
         let (mut file, cluster) = cluster_file::open(&options, None, &clock, &mut seeds)?;
         fork::attach(&options, &mut file).await?;
         fit_memory(&mut file, options.postgres.is_some());

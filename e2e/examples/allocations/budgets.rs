@@ -29,7 +29,7 @@ pub enum Figure {
     OwnerRequests,
     /// Records that the owner appended to the journal.
     JournalRecords,
-    /// Machine instructions outside the kernel.
+    /// Machine instructions outside the kernel and the allocator.
     Instructions,
 }
 
@@ -43,8 +43,8 @@ impl Figure {
             Self::OwnerRequests if recorded < 0.9 => 1.0,
             // One more request in every second operation fails.
             Self::StorageReads | Self::OwnerRequests | Self::JournalRecords => 0.4,
-            // Under Callgrind the background work dominates, so rounds differ by a quarter.
-            Self::Instructions => recorded * 0.5,
+            // Runs differ by a few per cent, because threads interleave differently.
+            Self::Instructions => recorded * 0.1,
         }
     }
 }
@@ -52,33 +52,29 @@ impl Figure {
 pub type Figures = BTreeMap<Figure, f64>;
 pub type Costs = BTreeMap<Operation, Figures>;
 
-/// The cost of one of `count` operations, from the totals before them, after them, and after an
-/// equally long idle time.
-pub fn per_operation([before, busy, idle]: &[Figures; 3], count: usize) -> Figures {
-    let cost = |figure: &Figure| {
-        let background = idle[figure] - busy[figure];
-        (
-            *figure,
-            (busy[figure] - before[figure] - background) / count as f64,
-        )
-    };
-    before.keys().map(cost).collect()
+/// What was counted between two totals.
+pub fn between(before: &Figures, after: &Figures) -> Figures {
+    let counted = |(figure, total): (&Figure, &f64)| (*figure, total - before[figure]);
+    after.iter().map(counted).collect()
 }
 
-/// The lower quartile of each figure, to a tenth. Background work mostly adds to the cost of an
-/// operation, so on a busy machine the median is too high.
-pub fn lower_quartile(rounds: &[Figures]) -> Figures {
-    let quartile = |figure: &Figure| {
-        let mut sorted: Vec<f64> = rounds.iter().map(|round| round[figure]).collect();
-        sorted.sort_by(f64::total_cmp);
-        (*figure, (sorted[sorted.len() / 4].max(0.0) * 10.0).round() / 10.0)
-    };
-    rounds
-        .iter()
-        .take(1)
-        .flat_map(Figures::keys)
-        .map(quartile)
-        .collect()
+/// The cost of one of `count` operations, to a tenth, from the counts with and without them.
+pub fn per_operation(busy: &Figures, idle: &Figures, count: usize) -> Figures {
+    let mut costs = between(idle, busy);
+    for cost in costs.values_mut() {
+        *cost = (cost.max(0.0) / count as f64 * 10.0).round() / 10.0;
+    }
+    costs
+}
+
+/// The lowest count of each figure, because background work adds to some of the rounds.
+pub fn lowest(rounds: &[Figures]) -> Figures {
+    let mut lowest = Figures::new();
+    for (&figure, &count) in rounds.iter().flatten() {
+        let least = lowest.entry(figure).or_insert(count);
+        *least = least.min(count);
+    }
+    lowest
 }
 
 /// Reads the recorded costs.
@@ -201,7 +197,8 @@ mod tests {
             (Figure::Bytes, 1_000.0, 701.0, Verdict::Within),
             (Figure::StorageReads, 9.0, 10.0, Verdict::Above),
             (Figure::JournalRecords, 0.0, 0.1, Verdict::Within),
-            (Figure::Instructions, 1_000.0, 1_501.0, Verdict::Above),
+            (Figure::Instructions, 1_000.0, 1_099.0, Verdict::Within),
+            (Figure::Instructions, 1_000.0, 1_101.0, Verdict::Above),
         ] {
             let judgement = judged(figure, recorded, measured);
             assert_eq!(judgement.verdict(), verdict, "{judgement}");
@@ -213,16 +210,17 @@ mod tests {
     }
 
     #[test]
-    fn the_quartile_ignores_outliers() {
+    fn each_figure_has_its_own_lowest_round() {
         let figures = |(calls, bytes)| Figures::from([(Figure::Allocations, calls), (Figure::Bytes, bytes)]);
         let rounds = [(9.0, 2.0), (10.0, 900.0), (500.0, 3.0), (90.0, 1.0)].map(figures);
-        assert_eq!(lower_quartile(&rounds), figures((10.0, 2.0)));
-        assert_eq!(lower_quartile(&[]), Figures::default());
+        assert_eq!(lowest(&rounds), figures((9.0, 1.0)));
+        assert_eq!(lowest(&[]), Figures::default());
     }
 
     #[test]
     fn the_idle_cost_is_subtracted() {
-        let totals = [5.0, 35.0, 45.0].map(|total| Figures::from([(Figure::Bytes, total)]));
-        assert_eq!(per_operation(&totals, 2)[&Figure::Bytes], 10.0);
+        let [before, after, end] = [5.0, 35.0, 45.0].map(|total| Figures::from([(Figure::Bytes, total)]));
+        let (busy, idle) = (between(&before, &after), between(&after, &end));
+        assert_eq!(per_operation(&busy, &idle, 2)[&Figure::Bytes], 10.0);
     }
 }

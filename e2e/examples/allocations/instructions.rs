@@ -10,6 +10,9 @@ use crate::budgets::{Costs, Figure, Figures};
 
 /// Tells this program that it runs under Callgrind. The path of the dumps follows.
 pub const FLAG: &str = "--under-callgrind";
+/// The entries of the allocator. Here it counts its calls and is not the server's, so its
+/// instructions are left out. Allocations have budgets of their own.
+const ALLOCATOR: [&str; 4] = ["alloc", "alloc_zeroed", "realloc", "dealloc"];
 
 /// Runs this program again under Callgrind, and returns what it has measured.
 pub fn measure_in_child() -> Outcome<Costs> {
@@ -17,6 +20,9 @@ pub fn measure_in_child() -> Outcome<Costs> {
     let dumps = directory.path().join("dump");
     let output = Command::new("valgrind")
         .args(["--quiet", "--tool=callgrind", "--vgdb=no"])
+        .args(ALLOCATOR.map(|entry| format!("--toggle-collect=*__rust_{entry}")))
+        // This comes later, because `--toggle-collect` turns it off.
+        .arg("--collect-atstart=yes")
         .arg(format!(
             "--dump-before={}",
             std::any::type_name_of_val(&trigger_dump)
@@ -56,7 +62,7 @@ impl Instructions {
         }
     }
 
-    /// The instructions of all threads since the start of the process, without the kernel's.
+    /// The instructions of all threads since the start of the process, without those of the kernel and the allocator.
     pub fn totals(&mut self) -> Outcome<Figures> {
         trigger_dump();
         self.dumps += 1;

@@ -3,17 +3,18 @@
 //! detects regressions without measuring time, so a busy machine hardly affects it.
 //!
 //! `.ci/run allocations` builds and runs it. With `--instructions` it counts only those, which
-//! needs valgrind and some minutes. With `--record`, it writes the budgets of what it has counted.
+//! needs valgrind. With `--record`, it writes the budgets of what it has counted.
 //!
 //! ```text
-//! round   |-- put, one by one --|-- idle, as long --|-- get --|-- idle --|-- txn --|-- idle --| …
-//! figure   (count while busy - count while idle) / operations; the lower quartile of all rounds
+//!         |<----------- busy ----------->|<- idle ->|
+//! round   |-- put, one by one --|-settle-|--settle--|
+//! figure   (count while busy - count while idle) / operations, from the lowest count of each
 //! ```
 //!
 //! It runs an embedded cluster like that of `kv-cli dev` (one region, three journal nodes) and its
 //! clients in one thread. So it counts the whole path of an operation, and does not depend on how
 //! threads are scheduled. Operations run one after another, so that no two share a message or a
-//! group of the journal.
+//! group of the journal. The cluster's time passes almost only while it settles (`time.rs`).
 //!
 //! Limit: it also counts what storage and journal nodes do in their own threads.
 #![forbid(unsafe_code)]
@@ -23,30 +24,37 @@ mod budgets;
 mod instructions;
 mod operations;
 mod requests;
+mod time;
 
 use std::alloc::System;
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian::embedded::{Cluster, Options};
 use meridian_client::Client;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
-use budgets::{Costs, Figure, Figures, Judgement, Verdict, lower_quartile, per_operation};
+use budgets::{Costs, Figure, Figures, Judgement, Verdict, between, lowest, per_operation};
 use instructions::Instructions;
 use operations::{Clients, Operation};
 use requests::Requests;
+use time::Time;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// After the last operation, storage nodes still apply its writes. That belongs to its cost.
-const SETTLE: Duration = Duration::from_millis(100);
-/// Under Callgrind, a busy machine would let a lease of the default length expire.
+/// After the last operation, timers make storage nodes apply its writes. That belongs to its cost.
+const SETTLE: [Duration; 3] = [Duration::from_millis(20); 3];
+/// So does the flush of the store's write buffer, which has begun and ended after this real time.
+const FLUSH: Duration = Duration::from_millis(700);
+/// How much slower time passes while operations run. One that needs a timer still ends.
+const SLOWDOWN: u32 = 250;
+/// A long lease is not renewed during the rounds, and lengthens the timeouts of the start.
 const LEASE_MS: u64 = 30_000;
+/// Together, the rounds of an operation are so short that most timers fire in at most one of them.
+const ROUNDS: usize = 4;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -57,14 +65,6 @@ enum Meter {
 }
 
 impl Meter {
-    /// With many short rounds, rare events such as a flush affect few of them.
-    fn rounds(&self) -> usize {
-        match self {
-            Self::Native(_) => 7,
-            Self::Callgrind(_) => 4,
-        }
-    }
-
     /// Operations of this kind per round.
     fn operations(&self, operation: Operation) -> usize {
         let count = match self {
@@ -132,41 +132,60 @@ fn measure(meter: Meter) -> Outcome<Costs> {
     let mut options = Options::new(directory.path().join("data")).postgres((Ipv4Addr::LOCALHOST, 0).into());
     options.settings.lease_ms = LEASE_MS;
     runtime.block_on(async {
-        let cluster = Cluster::start(options).await?;
-        let costs = run_rounds(&cluster, meter).await;
-        cluster.shutdown().await;
+        let time = Time::pause(options.settings.max_clock_error())?;
+        let cluster = time
+            .slowed(1, Cluster::start_with_clock(options, time.clock()))
+            .await?;
+        let costs = run_rounds(&cluster, meter, &time).await;
+        time.slowed(1, cluster.shutdown()).await;
         costs
     })
 }
 
-async fn run_rounds(cluster: &Cluster, mut meter: Meter) -> Outcome<Costs> {
+async fn run_rounds(cluster: &Cluster, mut meter: Meter, time: &Time) -> Outcome<Costs> {
     let observer = cluster.client()?;
-    let mut clients = Clients::prepare(cluster).await?;
-    // Warm up: connections, caches and buffers reach their size.
+    let mut clients = time.slowed(1, Clients::prepare(cluster)).await?;
+    let mut costs = Costs::new();
     for operation in Operation::ALL {
-        clients.repeat(operation, meter.operations(operation)).await?;
-    }
-    let mut rounds: BTreeMap<Operation, Vec<Figures>> = BTreeMap::new();
-    for number in 1..=meter.rounds() {
-        for operation in Operation::ALL {
-            let count = meter.operations(operation);
-            let before = meter.totals(&observer).await?;
-            let began = Instant::now();
-            clients.repeat(operation, count).await?;
-            tokio::time::sleep(SETTLE).await;
-            let took = began.elapsed();
-            let busy = meter.totals(&observer).await?;
-            tokio::time::sleep(took).await;
-            let idle = meter.totals(&observer).await?;
-            let figures = per_operation(&[before, busy, idle], count);
+        let count = meter.operations(operation);
+        let (mut all_busy, mut all_idle) = (Vec::new(), Vec::new());
+        // In round 0, connections, caches and buffers reach their size.
+        for number in 0..=ROUNDS {
+            let round = async {
+                let before = meter.totals(&observer).await?;
+                clients.repeat(operation, count).await?;
+                settle(time, operation, FLUSH).await;
+                let after = meter.totals(&observer).await?;
+                settle(time, operation, Duration::ZERO).await;
+                let end = meter.totals(&observer).await?;
+                Outcome::Ok((between(&before, &after), between(&after, &end)))
+            };
+            let (busy, idle) = time.slowed(SLOWDOWN, round).await?;
+            let figures = per_operation(&busy, &idle, count);
             eprintln!("round {number}: {operation:?} {figures:.1?}");
-            rounds.entry(operation).or_default().push(figures);
+            if number > 0 {
+                all_busy.push(busy);
+                all_idle.push(idle);
+            }
         }
+        costs.insert(
+            operation,
+            per_operation(&lowest(&all_busy), &lowest(&all_idle), count),
+        );
     }
-    Ok(rounds
-        .iter()
-        .map(|(operation, rounds)| (*operation, lower_quartile(rounds)))
-        .collect())
+    Ok(costs)
+}
+
+/// Lets the cluster finish the work that operations have left. Reads need no time for that.
+async fn settle(time: &Time, operation: Operation, flush: Duration) {
+    if operation.writes() {
+        for length in SETTLE {
+            time.jump(length).await;
+        }
+        // An idle runtime would wake up again and again for its next timer, which never comes.
+        std::thread::sleep(flush);
+    }
+    time.jump(Duration::ZERO).await;
 }
 
 /// Prints all figures, and those that are above or far below their budget.

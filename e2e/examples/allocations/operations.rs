@@ -77,6 +77,13 @@ impl Operation {
         Self::Routine,
     ];
 
+    pub fn writes(self) -> bool {
+        matches!(
+            self,
+            Self::Put | Self::Txn | Self::Update | Self::Insert | Self::ReadCommitted | Self::Routine
+        )
+    }
+
     /// Whether it costs as much as several of the others.
     pub fn is_long(self) -> bool {
         matches!(self, Self::ReadCommitted | Self::Routine)

@@ -3,11 +3,13 @@
 //! | module | purpose |
 //! |---|---|
 //! | `contents` | their pages |
+//! | `descriptors` | those that a transaction has open |
 //! | `functions` | `lo_open` and its relatives |
 //! | `catalogs` | what the system catalogs show of them |
 
 pub(crate) mod catalogs;
 mod contents;
+mod descriptors;
 mod functions;
 
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+pub use self::descriptors::Descriptors;
 pub(crate) use self::functions::FUNCTIONS;
 pub use self::functions::writes_large_objects;
 use crate::rows::{Entry, encode, row_key};

@@ -125,7 +125,7 @@ pub use duplicates::{not_unique, shown};
 pub use foreign_keys::{CheckKind, PendingCheck};
 pub use items::index_entries;
 pub use large::{LargeReader, chunks_of, load_row, loaded_bytes};
-pub use large_objects::{LargeObjects, writes_large_objects};
+pub use large_objects::{Descriptors, LargeObjects, writes_large_objects};
 pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
 pub use locks::{

@@ -133,7 +133,7 @@ pub struct TransactionScope {
     /// Its LISTEN, UNLISTEN and NOTIFY.
     pub signals: Seldom<crate::Signals>,
     /// The large objects that it has open.
-    pub descriptors: Seldom<meridian_sql_ir::large_objects::Descriptors>,
+    pub descriptors: Seldom<crate::Descriptors>,
     /// What it has written, for the limits.
     pub written: Written,
     /// It is a replay that has left out a new call of `setval`, so it must be discarded.

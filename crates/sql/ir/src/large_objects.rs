@@ -10,7 +10,6 @@
 //! Invariant: whoever writes a page or a comment also writes the row of its object. So that row is
 //! the only one to lock, and any two writers of an object conflict.
 
-mod descriptors;
 mod roles;
 
 use std::sync::{Arc, LazyLock};
@@ -20,7 +19,6 @@ use meridian_sql_types::encoding::row;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-pub use self::descriptors::{Descriptor, Descriptors};
 pub use self::roles::{Rights, RoleNames};
 use crate::catalog::{Catalog, Column, Index, IndexColumn, PG_CATALOG, Table, keys};
 use crate::expr::Row;

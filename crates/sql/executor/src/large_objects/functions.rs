@@ -7,11 +7,12 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{self, Implementation};
-use meridian_sql_ir::large_objects::{Descriptor, LargeObject, MAX_BYTES};
+use meridian_sql_ir::large_objects::{LargeObject, MAX_BYTES};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+use super::descriptors::Descriptor;
 use super::{LargeObjects, existing, with_rights};
 use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare, void};

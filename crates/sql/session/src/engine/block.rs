@@ -5,9 +5,8 @@
 
 use std::sync::{Arc, Weak};
 
-use meridian_sql_executor::{ChangesMark, ConstraintModes, HeldLocks, TransactionScope};
+use meridian_sql_executor::{ChangesMark, ConstraintModes, Descriptors, HeldLocks, TransactionScope};
 use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::large_objects::Descriptors;
 use meridian_sql_ir::store;
 use meridian_sql_parser::ast::{Transaction, TransactionMode};
 use meridian_sql_types::error::state;

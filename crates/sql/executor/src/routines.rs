@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Callee, Env, Fold, Row};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -48,6 +49,9 @@ pub trait Routines: Send + Sync {
     /// A row has left its key: for a new primary key, or because it is deleted. `writer` is kept by
     /// the caller, and tells the moves of one statement.
     fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>);
+
+    /// Reads one of the transaction's earlier snapshots, with the layers that the store alone lacks.
+    fn reader_at(&self, snapshot: u64) -> BoxFuture<'_, SqlResult<Arc<dyn Transaction>>>;
 
     /// The row that the function of a trigger returns. `run` is that of its body.
     fn call_trigger<'a>(

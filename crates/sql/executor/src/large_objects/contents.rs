@@ -55,9 +55,10 @@ async fn scan(txn: &dyn Transaction, start: Bytes, end: Bytes) -> SqlResult<Box<
 }
 
 impl ExecutionContext {
-    /// Up to `length` bytes of an object, from an offset on.
+    /// Up to `length` bytes of an object, from an offset on. `txn` has that version of it.
     pub(super) async fn read_contents(
         &self,
+        txn: &dyn Transaction,
         object: &LargeObject,
         offset: i64,
         length: i64,
@@ -75,7 +76,7 @@ impl ExecutionContext {
         held.add(length as usize)?;
         let mut contents = vec![0; length as usize];
         let key = |offset: i64| page_key(object.oid, place_of(offset).0);
-        let mut found = scan(&*self.txn, key(offset), key(offset + length + PAGE - 1)).await?;
+        let mut found = scan(txn, key(offset), key(offset + length + PAGE - 1)).await?;
         while let stored = found.next().await?
             && !stored.is_empty()
         {

@@ -4,7 +4,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use rpds::RedBlackTreeMapSync;
 
-/// So many take about 25 MB. Some drivers close none before the transaction ends.
+/// So many take about 30 MB. Some drivers close none before the transaction ends.
 const MAX_OPEN: usize = 1 << 18;
 
 /// What `lo_open` has opened.
@@ -14,8 +14,17 @@ pub struct Descriptor {
     pub oid: Oid,
     /// Where the next read or write begins.
     pub position: i64,
-    /// `None` if it may write. Otherwise the `xmin` that the object had when it was opened.
-    pub read_xmin: Option<u32>,
+    /// `None` if it may write. Otherwise the object as it was opened.
+    pub version: Option<Version>,
+}
+
+/// A version of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// That of its row.
+    pub xmin: u32,
+    /// A snapshot that has it, unless the transaction has written it.
+    pub snapshot: u64,
 }
 
 /// The descriptors by their numbers. A clone shares them, so a savepoint copies nothing.

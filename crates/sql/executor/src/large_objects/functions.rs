@@ -2,18 +2,20 @@
 //! opened.
 
 use std::future::ready;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{self, Implementation};
-use meridian_sql_ir::large_objects::{LargeObject, MAX_BYTES};
+use meridian_sql_ir::large_objects::{LargeObject, MAX_BYTES, missing};
 use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_ir::store::{Transaction, Validation};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use super::descriptors::Descriptor;
-use super::{LargeObjects, existing, with_rights};
+use super::descriptors::{Descriptor, Version};
+use super::{LargeObjects, existing, find, with_rights};
 use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare, void};
 
@@ -146,7 +148,7 @@ fn descriptor(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Descriptor> {
 
 fn writing_descriptor(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Descriptor> {
     let open = descriptor(run, args)?;
-    if open.read_xmin.is_some() {
+    if open.version.is_some() {
         let what = format!(
             "large object descriptor {} was not opened for writing",
             number(args)
@@ -156,21 +158,22 @@ fn writing_descriptor(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Descr
     Ok(open)
 }
 
-/// The object of a descriptor. Under READ COMMITTED each statement has a new snapshot, in which a
-/// reader must not go on with another version of the object.
-async fn opened(run: &ExecutionContext, open: Descriptor) -> SqlResult<LargeObject> {
-    let object = existing(&*run.txn, open.oid).await?;
-    let is_own = run.transaction.held.stamp.get() == Some(object.xmin);
-    if !is_own && open.read_xmin.is_some_and(|xmin| xmin != object.xmin) {
-        return Err(Refusal::Outdated
-            .with_message("could not serialize access due to concurrent update")
-            .detail(format!(
-                "Another transaction has changed large object {} since it was opened.",
-                open.oid
-            ))
-            .hint("Open it again, or read it under REPEATABLE READ."));
-    }
-    Ok(object)
+/// The object of a descriptor, and the transaction that has its pages. Under READ COMMITTED each
+/// statement has a new snapshot, so a reader goes back to that of `lo_open` once another transaction
+/// has changed the object.
+async fn opened(run: &ExecutionContext, open: Descriptor) -> SqlResult<(LargeObject, Arc<dyn Transaction>)> {
+    let found = find(&*run.txn, open.oid).await?;
+    let (xmin, own) = (found.as_ref().map(|it| it.xmin), run.transaction.held.stamp.get());
+    let is_own = xmin.is_some() && xmin == own;
+    let Some(version) = open.version.filter(|it| !is_own && xmin != Some(it.xmin)) else {
+        return Ok((found.ok_or_else(|| missing(open.oid))?, run.txn.clone()));
+    };
+    let earlier = run.session.routines.reader_at(version.snapshot).await?;
+    // No snapshot has the writes of a transaction that began too early to have a stamp.
+    let object = find(&*earlier, open.oid)
+        .await?
+        .filter(|it| it.xmin == version.xmin);
+    Ok((object.ok_or_else(|| Refusal::Outdated.error())?, earlier))
 }
 
 fn require_offset(offset: i64) -> SqlResult<i64> {
@@ -214,7 +217,8 @@ async fn get(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Dat
     let (object, rights) = with_rights(&*run.txn, oid(args)).await?;
     rights.protected().require(&env.context, Privilege::Select)?;
     let offset = require_offset(integer(args, 1).unwrap_or_default())?;
-    run.read_contents(&object, offset, length).await.map(Datum::Bytea)
+    let contents = run.read_contents(&*run.txn, &object, offset, length);
+    contents.await.map(Datum::Bytea)
 }
 
 async fn put(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
@@ -239,18 +243,23 @@ async fn open(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Da
     if may_write {
         rights.protected().require(&env.context, Privilege::Update)?;
     }
+    let snapshot = run.txn.validation().and_then(Validation::snapshot);
+    let version = Version {
+        xmin: object.xmin,
+        snapshot: snapshot.unwrap_or_default(),
+    };
     let new = Descriptor {
         oid: object.oid,
         position: 0,
-        read_xmin: (!may_write).then_some(object.xmin),
+        version: (!may_write).then_some(version),
     };
     run.transaction.descriptors.lock().open(new).map(Datum::Int4)
 }
 
 async fn read(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Datum> {
     let (open, length) = (descriptor(run, args)?, integer(args, 1).unwrap_or_default());
-    let object = opened(run, open).await?;
-    let contents = run.read_contents(&object, open.position, length).await?;
+    let (object, txn) = opened(run, open).await?;
+    let contents = run.read_contents(&*txn, &object, open.position, length).await?;
     let position = open.position + contents.len() as i64;
     run.transaction.descriptors.lock().seek(number(args), position);
     Ok(Datum::Bytea(contents))
@@ -259,7 +268,7 @@ async fn read(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Datum> {
 async fn write(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let all = LargeObjects::new(run, env, "lowrite()")?;
     let (open, contents) = (writing_descriptor(run, args)?, bytes(args));
-    let object = opened(run, open).await?;
+    let object = existing(&*run.txn, open.oid).await?;
     all.write(&object, open.position, &contents).await?;
     let position = open.position + contents.len() as i64;
     run.transaction.descriptors.lock().seek(number(args), position);
@@ -271,7 +280,7 @@ async fn seek(run: &ExecutionContext, args: &[Datum]) -> SqlResult<i64> {
     let origin = match integer(args, 2).unwrap_or_default() {
         0 => 0,
         1 => open.position,
-        2 => opened(run, open).await?.size,
+        2 => opened(run, open).await?.0.size,
         other => {
             return Err(SqlError::invalid_value(format!(
                 "invalid whence setting: {other}"
@@ -285,7 +294,7 @@ async fn seek(run: &ExecutionContext, args: &[Datum]) -> SqlResult<i64> {
 
 async fn truncate(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let all = LargeObjects::new(run, env, "lo_truncate()")?;
-    let object = opened(run, writing_descriptor(run, args)?).await?;
+    let object = existing(&*run.txn, writing_descriptor(run, args)?.oid).await?;
     let size = integer(args, 1).unwrap_or_default();
     all.truncate(&object, size).await.map(|()| Datum::Int4(0))
 }

@@ -49,6 +49,7 @@ use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Env, Row};
 use meridian_sql_ir::privileges::{Privilege, require};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_plpgsql::{self as plpgsql, CallStack};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::roles::Roles;
@@ -200,6 +201,10 @@ impl Routines for RoutineRuntime {
 
     fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>) {
         self.cursors.lock().moves.add(writer, old, new);
+    }
+
+    fn reader_at(&self, snapshot: u64) -> BoxFuture<'_, SqlResult<Arc<dyn Transaction>>> {
+        Box::pin(async move { Ok(self.workspace.begin_reader(snapshot).await? as _) })
     }
 
     /// EXECUTE was checked when the trigger was created.

@@ -57,15 +57,33 @@ async fn no_page_outlives_its_object() {
 }
 
 #[tokio::test]
-async fn first_objects_do_not_conflict_and_a_reader_never_mixes_versions() {
+async fn first_objects_do_not_conflict() {
     let script = "a: BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT lo_from_bytea(7, 'abcdef') => 7
         b: BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT lo_create(8) => 8
         a: COMMIT
-        b: COMMIT
-        a: BEGIN; SELECT lo_open(7, 262144), length(loread(0, 3)) => 0|3
-        b: SELECT lo_put(7, 0, 'ABCDEF')
-        a: SELECT loread(0, 3) => error 40001";
+        b: COMMIT";
     read_committed(script).await;
+}
+
+/// The reader is not in its first snapshot, and the second descriptor has another version.
+#[tokio::test]
+async fn a_reader_keeps_the_version_that_it_has_opened() {
+    let read = |descriptor: i32| format!("encode(loread({descriptor}, 2), 'escape')");
+    let (first, second, writer) = (read(0), read(1), read(2));
+    let script = format!(
+        "a: BEGIN; SELECT count(*) FROM t => 4
+        {CREATE}
+        a: SELECT lo_open(7, 262144), {first} => 0|ab
+        b: SELECT lo_put(7, 0, 'ABCDEFGH')
+        a: SELECT lo_open(7, 262144), lo_open(7, 393216) => 1|2
+        a: SELECT {first}, {second}, {writer} => cd|AB|AB
+        b: SELECT lo_put(7, 0, '1234')
+        a: SELECT {second}, {writer}, lo_close(2) => CD|34|0
+        b: SELECT lo_unlink(7) => 1
+        a: SELECT {first}, {second}, lo_lseek(0, 0, 2), lo_lseek(1, 0, 2) => ef|EF|6|8
+        a: INSERT INTO child VALUES (1, 1); COMMIT"
+    );
+    read_committed(&script).await;
 }
 
 #[tokio::test]

@@ -88,6 +88,8 @@ pub struct Ddl<'a> {
     may_build: bool,
     /// The indexes that were.
     building: Vec<Oid>,
+    /// See [`Done::awaited`].
+    awaited: Vec<Oid>,
     rewritten: Vec<Rewritten>,
     /// See [`Done::is_concurrent`].
     is_concurrent: bool,
@@ -133,6 +135,8 @@ pub struct Done {
     pub temporary: Vec<(Oid, bool)>,
     /// Indexes that a job has to backfill after the commit.
     pub building: Vec<Oid>,
+    /// Indexes whose jobs are in its way. It must be rolled back, and run again after them.
+    pub awaited: Vec<Oid>,
     /// The tables whose statistics still describe them, although their storage is new.
     pub rewritten: Vec<Rewritten>,
     /// Whether it has CONCURRENTLY, and can commit beside the open writers of its tables.
@@ -158,6 +162,7 @@ impl<'a> Ddl<'a> {
             temporary: Vec::new(),
             may_build: false,
             building: Vec::new(),
+            awaited: Vec::new(),
             rewritten: Vec::new(),
             is_concurrent: false,
             completed_job: None,
@@ -228,6 +233,7 @@ impl<'a> Ddl<'a> {
             notices: ddl.notices,
             temporary: ddl.temporary,
             building: ddl.building,
+            awaited: ddl.awaited,
             rewritten: ddl.rewritten,
             is_concurrent: ddl.is_concurrent,
             completed_job: ddl.completed_job,

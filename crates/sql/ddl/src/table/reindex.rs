@@ -141,10 +141,7 @@ impl Ddl<'_> {
 
     /// Rebuilds one index of a table, or all.
     async fn rebuild(&mut self, old: Table, only: Option<Oid>, is_verbose: bool) -> SqlResult<()> {
-        let is_replaced = |id: u32| old.indexes.iter().any(|index| index.replaces == Some(id));
-        let is_wanted = |index: &&Index| {
-            only.is_none_or(|only| index.oid == only) && !index.is_building && !is_replaced(index.id)
-        };
+        let is_wanted = |index: &&Index| only.is_none_or(|only| index.oid == only) && !index.is_building;
         let mut wanted: Vec<_> = old.indexes.iter().skip(1).filter(is_wanted).collect();
         let primary = old.primary().filter(is_wanted);
         let moves_rows = primary.map_or(Ok(false), |primary| self.is_outdated(&old, primary))?;
@@ -158,7 +155,13 @@ impl Ddl<'_> {
                 self.warn(SqlError::no_feature(what));
             }
         }
-        if wanted.is_empty() && !moves_rows {
+        let is_rival = |other: &&Index| wanted.iter().any(|index| other.replaces == Some(index.id));
+        let rivals = Vec::from_iter(old.indexes.iter().filter(is_rival));
+        if self.may_build {
+            // Of two jobs for one index, only the first to end would count.
+            self.awaited.extend(rivals.iter().map(|index| index.oid));
+        }
+        if wanted.is_empty() && !moves_rows || !self.awaited.is_empty() {
             return Ok(());
         }
         for index in wanted.iter().filter(|_| is_verbose) {
@@ -188,6 +191,11 @@ impl Ddl<'_> {
             }
             self.schedule_builds(&mut table, old.indexes.len()).await?;
         } else {
+            // A job may be waiting for this transaction, which therefore takes its place.
+            for rival in rivals {
+                self.remove_index(rival.oid).await?;
+            }
+            table = self.catalog.table(old.oid).cloned().unwrap_or(table);
             self.replace_entries(&mut table, &wanted).await?;
         }
         self.put_table(table);

@@ -171,6 +171,33 @@ async fn a_rebuild_that_waits_for_a_writer_holds_up_no_other() {
     server.verify().await;
 }
 
+/// The test runs no job, so the automatic rebuild stays announced until REINDEX meets it.
+#[tokio::test]
+async fn reindex_trains_an_index_again_whose_rebuild_has_begun() {
+    let (server, engine) = Server::with_engine(Options::default()).await;
+    let client = server.connect().await;
+    rows(&client, "CREATE EXTENSION vector; SET enable_seqscan = off").await;
+    let indexes = "SELECT indexname FROM pg_indexes WHERE tablename = 't' ORDER BY 1";
+    for reindex in ["REINDEX INDEX CONCURRENTLY t_v", "BEGIN; REINDEX TABLE t; COMMIT"] {
+        let fill = "INSERT INTO t SELECT ARRAY[i] FROM generate_series(1, 1200) i";
+        rows(&client, &format!("CREATE TABLE t (v vector(1)); {INDEX}")).await;
+        rows(&client, fill).await;
+        engine.refresh_statistics().await.unwrap();
+        assert_eq!(rows(&client, indexes).await, ["t_v", "t_v_ccnew"]);
+        // The centroids of that rebuild would put all of these into one list.
+        rows(&client, "UPDATE t SET v = v + '[5000]'").await;
+        rows(&client, reindex).await;
+        assert_eq!(rows(&client, indexes).await, ["t_v"], "{reindex}");
+        engine.continue_building().await.unwrap();
+        let [before, _] = reads(&client).await;
+        let query = "SELECT v FROM t ORDER BY v <-> '[5007]' LIMIT 1";
+        assert_eq!(rows(&client, query).await, ["[5007]"]);
+        assert!(reads(&client).await[0] - before < 1_200, "{reindex}");
+        server.verify().await;
+        rows(&client, "DROP TABLE t").await;
+    }
+}
+
 /// Wrong lists or codes would lose near rows, or have to read far more.
 #[tokio::test]
 async fn a_search_reads_little_and_finds_the_nearest_rows() {

@@ -78,6 +78,11 @@ impl EngineSession {
         self.read_ahead().await;
         let may_build = self.may_build(&prepared.statement);
         let (frame, done) = self.change_schema(prepared, params, may_build).await?;
+        if !done.awaited.is_empty() {
+            drop(frame);
+            Box::pin(self.outlast_jobs(done.awaited, done.is_concurrent)).await?;
+            return Box::pin(self.run_change(prepared, Vec::new())).await;
+        }
         if self.block.is_explicit() {
             let engine = self.engine.clone();
             engine.note_discards(self.transaction().await?).await?;

@@ -253,6 +253,34 @@ async fn a_retired_key_suits_older_and_newer_upserts() {
     sessions.verify().await;
 }
 
+/// The rebuild of `b` waits for `c`, so `c` must not wait for it.
+#[tokio::test]
+async fn a_reindex_follows_a_running_rebuild_or_takes_its_place() {
+    let mut sessions = Sessions::read_committed().await;
+    let (command, write) = ("REINDEX INDEX CONCURRENTLY t_u_key", "UPDATE t SET u = u + 10");
+    after_first_step(&mut sessions, command, write).await;
+    sessions.run(&format!("a: {command} => waits")).await;
+    sessions.cancel("a").await;
+    let script = format!(
+        "
+        a resumes => error 57014
+        a: {command} => waits
+        c: COMMIT
+        b resumes
+        a resumes
+        c: SELECT count(*) FROM sys.jobs => 2"
+    );
+    sessions.run(&script).await;
+    after_first_step(&mut sessions, command, write).await;
+    let script = "
+        c: REINDEX TABLE t; SELECT count(*) FROM pg_indexes WHERE tablename = 't' => 2
+        c: COMMIT
+        b resumes
+        a: SELECT u FROM t WHERE u > 0 ORDER BY u => 21 22 23 24";
+    sessions.run(script).await;
+    sessions.verify().await;
+}
+
 #[tokio::test]
 async fn a_concurrent_rebuild_skips_exclusion_constraints() {
     let script = "

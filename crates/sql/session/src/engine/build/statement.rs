@@ -85,6 +85,28 @@ impl EngineSession {
         result.map(|()| Execution::Done(tag))
     }
 
+    /// Rolls a statement back, and waits until the jobs of others have ended, in whatever way.
+    pub(in crate::engine) async fn outlast_jobs(
+        &mut self,
+        indexes: Vec<Oid>,
+        is_concurrent: bool,
+    ) -> SqlResult<()> {
+        // The jobs need its locks.
+        self.undo().await;
+        for index in indexes {
+            if let Err(error) = self.run_job(index, is_concurrent).await
+                && self
+                    .engine
+                    .job(index)
+                    .await?
+                    .is_none_or(|job| job.result().is_none())
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
     /// What CREATE INDEX ASYNC returns.
     fn job_ids(&mut self, indexes: &[Oid]) -> Execution {
         let row = |index: &Oid| vec![Datum::text(index.to_string())];

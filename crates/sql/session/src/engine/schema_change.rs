@@ -50,6 +50,7 @@ impl Issuer<'_> {
             session.transaction().await?;
             session.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
         }
+        let is_alone = session.block.is_autocommit();
         if let Some((names, mode)) = detachment(ddl) {
             Box::pin(session.before_detach(names, mode)).await?;
         }
@@ -63,11 +64,25 @@ impl Issuer<'_> {
         if let Some(names) = concurrent_detachment(ddl) {
             Box::pin(session.complete_detach(names)).await?;
         }
+        if is_alone && matches!(execution, Execution::Done(_)) {
+            Box::pin(session.commit_within_timeout()).await?;
+        }
         Ok(execution)
     }
 }
 
 impl EngineSession {
+    /// Commits an autocommit schema change that has a `statement_timeout`. It may wait for its locks
+    /// only in its commit, and that of Sync has no timeout.
+    async fn commit_within_timeout(&mut self) -> SqlResult<()> {
+        if self.open.is_some() && self.context.settings.integer("statement_timeout") > 0 {
+            self.commit().await?;
+            // A timeout from now on would tell the client that the change is rolled back.
+            self.is_committing.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     pub(super) async fn run_change(
         &mut self,
         prepared: &Arc<Prepared>,

@@ -311,3 +311,20 @@ async fn only_a_block_gets_a_conflict_for_a_name_that_is_taken() {
         sessions.run(&script).await;
     }
 }
+
+#[tokio::test]
+async fn statement_timeout_ends_the_wait_of_an_autocommit_schema_change() {
+    let script = "
+        b: BEGIN; LOCK t IN ROW EXCLUSIVE MODE
+        a: SET statement_timeout = '50s'
+        a: CREATE INDEX kept ON t (n) => waits
+        b: COMMIT
+        a resumes
+        b: BEGIN; LOCK t IN ROW EXCLUSIVE MODE
+        a: SET statement_timeout = 200
+        a: CREATE INDEX lost ON t (n) => error 57014
+        a: ALTER TABLE t ADD lost int => error 57014
+        b: COMMIT; BEGIN; LOCK t NOWAIT; COMMIT
+        c: SELECT to_regclass('kept'), to_regclass('lost'), * FROM t WHERE id = 1 => kept|NULL|1|10|1";
+    by_default(script).await;
+}

@@ -124,7 +124,7 @@ pub use duplicates::{constraint_names, not_unique, shown, table_names};
 pub use foreign_keys::{CheckKind, PendingCheck};
 pub use items::index_entries;
 pub use large::{LargeReader, chunks_of, load_row, loaded_bytes};
-pub use large_objects::{LargeObjects, writes_large_objects};
+pub use large_objects::{Descriptors, LargeObjects, writes_large_objects};
 pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
 pub use locks::{

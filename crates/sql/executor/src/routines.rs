@@ -50,7 +50,7 @@ pub trait Routines: Send + Sync {
     /// the caller, and tells the moves of one statement.
     fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>);
 
-    /// Reads one of the transaction's earlier snapshots, with the layers that the store alone lacks.
+    /// Reads one of the transaction's earlier snapshots, with the layers that the store lacks.
     fn reader_at(&self, snapshot: u64) -> BoxFuture<'_, SqlResult<Arc<dyn Transaction>>>;
 
     /// The row that the function of a trigger returns. `run` is that of its body.

@@ -159,8 +159,8 @@ fn writing_descriptor(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Descr
 }
 
 /// The object of a descriptor, and the transaction that has its pages. Under READ COMMITTED each
-/// statement has a new snapshot, so a reader goes back to that of `lo_open` once another transaction
-/// has changed the object.
+/// statement has a new snapshot, so a reader goes back to that of `lo_open` once another
+/// transaction has changed the object.
 async fn opened(run: &ExecutionContext, open: Descriptor) -> SqlResult<(LargeObject, Arc<dyn Transaction>)> {
     let found = find(&*run.txn, open.oid).await?;
     let (xmin, own) = (found.as_ref().map(|it| it.xmin), run.transaction.held.stamp.get());

@@ -72,8 +72,8 @@ impl Issuer<'_> {
 }
 
 impl EngineSession {
-    /// Commits an autocommit schema change that has a `statement_timeout`. It may wait for its locks
-    /// only in its commit, and that of Sync has no timeout.
+    /// Commits an autocommit schema change that has a `statement_timeout`. It may wait for its
+    /// locks only in its commit, and that of Sync has no timeout.
     async fn commit_within_timeout(&mut self) -> SqlResult<()> {
         if self.open.is_some() && self.context.settings.integer("statement_timeout") > 0 {
             self.commit().await?;

@@ -62,7 +62,8 @@ impl Instructions {
         }
     }
 
-    /// The instructions of all threads since the start of the process, without those of the kernel and the allocator.
+    /// The instructions of all threads since the start of the process, without those of the kernel
+    /// and the allocator.
     pub fn totals(&mut self) -> Outcome<Figures> {
         trigger_dump();
         self.dumps += 1;

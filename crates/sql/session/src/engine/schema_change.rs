@@ -79,6 +79,7 @@ impl EngineSession {
             self.commit().await?;
             // A timeout from now on would tell the client that the change is rolled back.
             self.is_committing.store(true, Ordering::Relaxed);
+            self.block.follows_commit = true;
         }
         Ok(())
     }

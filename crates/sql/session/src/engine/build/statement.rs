@@ -92,7 +92,7 @@ impl EngineSession {
         is_concurrent: bool,
     ) -> SqlResult<()> {
         // The jobs need its locks.
-        self.undo().await;
+        self.undo_keeping_settings().await;
         for index in indexes {
             if let Err(error) = self.run_job(index, is_concurrent).await
                 && self

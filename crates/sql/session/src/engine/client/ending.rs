@@ -69,6 +69,18 @@ impl EngineSession {
         }
     }
 
+    /// Rolls back for a statement that runs again. A SET before it in a pipeline stays in effect,
+    /// until the transaction of the next run ends.
+    pub(in crate::engine) async fn undo_keeping_settings(&mut self) {
+        let before = self.context_before.take();
+        let ended = self.abandon();
+        self.context_before = before;
+        if let Some(open) = ended {
+            open.txn.rollback().await;
+            open.release_locks().await;
+        }
+    }
+
     /// Restores the session as it was before the transaction, which is returned.
     fn abandon(&mut self) -> Option<TransactionState> {
         self.count_ending(false);

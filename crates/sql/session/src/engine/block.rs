@@ -71,6 +71,8 @@ pub(super) struct Block {
     pub(super) has_begun: bool,
     /// It has run a statement after which PostgreSQL's snapshot is fixed.
     pub(super) has_snapshot: bool,
+    /// It has run COPY FROM, which leaves no step in the log.
+    pub(super) has_copied: bool,
     /// An autocommit statement has committed the one before it, and has left no portal.
     pub(super) follows_commit: bool,
     pub(super) constraints: ConstraintModes,

@@ -394,6 +394,7 @@ impl EngineSession {
             columns: types.len(),
         };
         self.read_ahead_of_write().await;
+        self.block.has_copied = true;
         let open = self.transaction().await?;
         let refusal = check_freeze(open, &table).err().filter(|_| format.freeze);
         let was_replayable = open.log.is_complete();

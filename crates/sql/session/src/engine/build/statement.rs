@@ -38,7 +38,8 @@ impl EngineSession {
             },
             _ => false,
         };
-        let is_first = self.open.as_ref().is_none_or(|open| open.log.steps.is_empty());
+        let is_first =
+            !self.block.has_copied && self.open.as_ref().is_none_or(|open| open.log.steps.is_empty());
         has_job && !self.is_in_block() && is_first && !self.has_portals()
     }
 

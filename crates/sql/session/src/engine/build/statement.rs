@@ -38,7 +38,8 @@ impl EngineSession {
             },
             _ => false,
         };
-        let is_first = self.open.as_ref().is_none_or(|open| open.log.steps.is_empty());
+        let is_first =
+            !self.block.has_copied && self.open.as_ref().is_none_or(|open| open.log.steps.is_empty());
         has_job && !self.is_in_block() && is_first && !self.has_portals()
     }
 
@@ -92,7 +93,7 @@ impl EngineSession {
         is_concurrent: bool,
     ) -> SqlResult<()> {
         // The jobs need its locks.
-        self.undo().await;
+        self.undo_keeping_settings().await;
         for index in indexes {
             if let Err(error) = self.run_job(index, is_concurrent).await
                 && self

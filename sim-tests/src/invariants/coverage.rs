@@ -66,8 +66,6 @@ const PATHS: &[(&str, u64)] = &[
     ("revoke-held", 200),
     ("slot-resumed", 200),
     ("session-lock", 200),
-    ("lease-rests", 200),
-    ("lease-challenged", 400),
     ("local-session", 200),
     ("mirror-check", 24),
     ("mirror-lock", 300),

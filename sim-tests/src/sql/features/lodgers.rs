@@ -1,5 +1,5 @@
-//! A session under a connection limit stays on each node, so that the node's liveness lease rests
-//! when a fault comes. The auditor checks, after all of them have left:
+//! A session under a connection limit stays on each node, so that the node's liveness lease can
+//! rest when a fault comes. The auditor checks, after all of them have left:
 //!
 //! ```text
 //! no lease rests for ever: a live node ends its own, and that of a dead one is challenged

@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use futures::future::{join, join_all};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::types::binary;
 use meridian_sql::types::vector::{elements, rounded};
 use meridian_sql::{Datum, Oid};
+use postgres_protocol::message::frontend;
 use tokio_postgres::Client;
 
+use super::blocks::wire::Wire;
 use super::server::{Server, code, rows};
 
 const TABLE: &str = "CREATE EXTENSION vector; CREATE TABLE t (id int PRIMARY KEY, n int, v vector(32))";
@@ -195,6 +198,46 @@ async fn reindex_trains_an_index_again_whose_rebuild_has_begun() {
         assert!(reads(&client).await[0] - before < 1_200, "{reindex}");
         server.verify().await;
         rows(&client, "DROP TABLE t").await;
+    }
+}
+
+#[tokio::test]
+async fn reindex_that_meets_a_rebuild_keeps_the_earlier_work_of_its_pipeline() {
+    let (server, engine) = Server::with_engine(Options::default()).await;
+    let mut wire = Wire::connect(server.address).await;
+    wire.send("Q CREATE EXTENSION vector").await;
+    for (earlier, kept) in [
+        (
+            "SET application_name = 'kept'",
+            "current_setting('application_name') = 'kept'",
+        ),
+        ("COPY t FROM STDIN", "count(*) = 1201"),
+    ] {
+        let fill = "INSERT INTO t SELECT ARRAY[i] FROM generate_series(1, 1200) i";
+        wire.send(&format!("Q CREATE TABLE t (v vector(1)); {INDEX}"))
+            .await;
+        wire.send(&format!("Q {fill}")).await;
+        engine.refresh_statistics().await.unwrap();
+        assert!(
+            wire.send("Q SELECT to_regclass('t_v_ccnew')")
+                .await
+                .contains("t_v_ccnew")
+        );
+        let mut out = BytesMut::new();
+        for statement in [earlier, "REINDEX INDEX t_v"] {
+            frontend::parse("", statement, [], &mut out).unwrap();
+            out.extend_from_slice(b"B\0\0\0\x0c\0\0\0\0\0\0\0\0");
+            frontend::execute("", 0, &mut out).unwrap();
+            if statement.starts_with("COPY") {
+                frontend::CopyData::new(&b"[0]\n"[..]).unwrap().write(&mut out);
+                frontend::copy_done(&mut out);
+            }
+        }
+        frontend::sync(&mut out);
+        assert!(wire.responses(&out).await.iter().all(|(kind, _)| *kind != b'E'));
+        let check = format!("Q SELECT CASE WHEN {kept} THEN 'yes' END FROM t GROUP BY ()");
+        assert!(wire.send(&check).await.contains("yes"), "{earlier}");
+        wire.send("Q DROP TABLE t").await;
     }
 }
 

@@ -53,10 +53,15 @@ impl EngineSession {
     ) -> SqlResult<Execution> {
         // Its indexes would get other numbers.
         self.forbid_replay(NoReplay::Used("an online index build"));
+        let contexts = (self.context.clone(), self.context_before.clone());
         match self.commit().await {
             Ok(()) => {}
             // Another change of the schema came first.
             Err(error) if error.is_refusal() => {
+                // The rollback has also undone a SET that came earlier in the pipeline.
+                if let (context, before @ Some(_)) = contexts {
+                    (self.context, self.context_before) = (context, before);
+                }
                 // This read waits until new snapshots show that change.
                 let waiting = self.engine.store.begin(Begin::after(&error)).await?;
                 waiting.get(vec![keys::catalog_version()], false).await?;

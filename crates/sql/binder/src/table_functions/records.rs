@@ -103,7 +103,7 @@ impl Binder<'_> {
             return self.checked(value, ty.oid);
         }
         let element = self.element_of(ty.oid);
-        // The typmod of an interval decides what a bare number means, so it cannot be applied later.
+        // The typmod of an interval gives a bare number its unit, so it cannot be applied later.
         let is_interval = element.unwrap_or(ty.oid) == Oid::INTERVAL;
         let is_read_as_json = is_interval || element.is_some() || matches!(ty.oid, Oid::JSON | Oid::JSONB);
         let symbol = if is_read_as_json { "->" } else { "->>" };

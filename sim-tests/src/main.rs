@@ -234,9 +234,8 @@ fn many(args: &Args) -> Result<bool, String> {
     };
     let is_taken = |path: &str| total.workloads.contains_key(path);
     let mut missing = coverage::missing_paths(seeds, is_taken);
-    // The faults of a single seed may prevent it.
-    if args.scenario == Some(Scenario::Constraints) && total.seeds >= 4 {
-        missing.extend(Some("table-divided").filter(|path| !is_taken(path)));
+    if let Some(scenario) = args.scenario.filter(|_| total.seeds >= 4) {
+        missing.extend(scenario.paths().iter().filter(|path| !is_taken(path)));
     }
     if !missing.is_empty() {
         println!("FAILED: no seed took these paths: {}", missing.join(", "));

@@ -16,12 +16,14 @@ use std::time::Duration;
 
 use meridian::config::PlacementSettings;
 use meridian_adjudicator::Balance;
+use meridian_types::mutation::Rule;
 
 use super::{
     ClientHost, Clients, Coordination, Faults, Growth, Joins, NodeCounts, Placing, Plan, Ranges, Region,
     Regions, Shards, WorkloadKind,
 };
 use crate::cluster::Role;
+use crate::mutation::Mutation;
 use crate::workload::accounts;
 
 /// The clients in each active region.
@@ -44,12 +46,23 @@ pub enum Scenario {
     /// The seed's cluster and faults. Unique keys, foreign keys and SERIALIZABLE must hold while
     /// their tables divide and move.
     Constraints,
+    /// Idle sessions, whose liveness leases rest, on SQL nodes that crash.
+    RestingLeases,
 }
 
 impl Scenario {
     /// Whether its seeds differ enough to run a series.
     pub fn has_series(self) -> bool {
-        matches!(self, Self::Outage | Self::Constraints)
+        matches!(self, Self::Outage | Self::Constraints | Self::RestingLeases)
+    }
+
+    /// The paths that it exists for. The faults of a single seed may prevent them.
+    pub fn paths(self) -> &'static [&'static str] {
+        match self {
+            Self::Constraints => &["table-divided"],
+            Self::RestingLeases => &["lease-rests", "lease-challenged"],
+            Self::Small | Self::Large | Self::Outage | Self::RoundTrips => &[],
+        }
     }
 
     /// The plan. The seed still decides the clients' keys, the clocks and the order of events.
@@ -60,6 +73,10 @@ impl Scenario {
             Self::Outage => return Plan::of_outage(seed, seed, None),
             Self::RoundTrips => return far_from_owners(seed),
             Self::Constraints => return Plan::biased(seed, None, Some(Plan::divide_constraints)),
+            Self::RestingLeases => {
+                let bias = Mutation::Rule(Rule::LeaseChallenge).bias();
+                return Plan::biased(seed, None, bias.map(|bias| bias.apply));
+            }
         };
         let mut plan = Plan {
             scenario: Some(self),

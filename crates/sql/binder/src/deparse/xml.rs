@@ -99,7 +99,7 @@ impl Deparser<'_> {
                 }
                 _ => self.text(value),
             };
-            let Some(ast::Ident { value: name, .. }) = name else {
+            let Some(name) = name.as_ref().map(|name| &name.value) else {
                 return text;
             };
             let label = self.xml_name(name);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::SinkExt;
 use meridian_client::KvError;
 use meridian_sql::engine::{Engine, Engines, Options};
+use meridian_sql::jobs::Kind;
 use meridian_sql::session::Session;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::{Client, NoTls};
@@ -140,8 +141,10 @@ async fn temporary_tables_go_with_their_process() {
         .await
         .unwrap();
     let tables = async || answer(&client, "SELECT count(*) FROM pg_class WHERE relname = 'mine'").await;
-    let node = Engines::new(owner.clone());
+    let [node, challenger] = [&owner, &other].map(|engine| Engines::new(engine.clone()));
+    let challenges = challenger.jobs().of_node(Kind::Challenges);
     // The owner stands still after five minutes. It renews once more just after a failed drop.
+    // The nodes cannot call each other, so its lease is challenged whenever it rests.
     for minute in 1..=10 {
         seconds.store(60 * minute, Ordering::Relaxed);
         if minute <= 5 {
@@ -149,6 +152,7 @@ async fn temporary_tables_go_with_their_process() {
             node.renew_liveness().await.unwrap();
             owner.drop_abandoned().await.unwrap();
         }
+        challenger.challenge_leases(&challenges, &mut None).await.unwrap();
         if minute == 7 {
             server.relay().inject(Fault::Refuse(KvError::invalid("refused")));
             other.drop_abandoned().await.unwrap_err();

@@ -143,6 +143,8 @@ impl Checks {
         if self.recent.len() < limit && self.recent_bytes < BATCH_BYTES {
             return Ok(());
         }
+        // Triggers and foreign keys take turns only within a chunk.
+        run.leave_order();
         let mut segments = Vec::new();
         for checks in self.recent.chunks(2 * limit) {
             let mut tape = TapeWriter::new(run.transaction_spill(env));

@@ -132,7 +132,8 @@ fn table_locks(tables: &[(u32, &str)], mode: LockMode) -> (Vec<Lock>, Vec<KeyRan
 /// writes it.
 fn watch_fences<'a>(locks: impl Iterator<Item = &'a Lock>, watched: &mut Vec<KeyRange>) {
     let table_of = |key: &Key| keys::index_of(&key.0).and(keys::storage(&key.0));
-    let mut tables: BTreeSet<u32> = locks.filter_map(|lock| table_of(&lock.key)).collect();
+    let mut tables = BTreeSet::new();
+    tables.extend(locks.filter_map(|lock| table_of(&lock.key)));
     tables.extend(watched.iter().filter_map(|range| table_of(&range.start)));
     watched.extend(
         tables
@@ -231,6 +232,14 @@ impl ExecutionContext {
             }
         }
         self.take(locks, watched, waiting, true).await.map(drop)
+    }
+
+    /// From here on, the statement may take its locks in another order than PostgreSQL. So it gives
+    /// them up rather than be part of a deadlock.
+    pub(crate) fn leave_order(&self) {
+        if self.locking.is_read_committed {
+            self.transaction.held.begin_offer();
+        }
     }
 
     /// Comes before a request, which overtakes the unlocked writes of an autocommit statement.
@@ -348,10 +357,13 @@ impl ExecutionContext {
         watch_fences(locks.iter(), &mut watched);
         let (held, key) = (&self.transaction.held, likeliest_key(&locks));
         let packs = self.packs(locks.len(), waiting);
-        let grant = match is_awaited {
-            true if packs => Box::pin(held.take_packed(locks, watched, waiting)).await?,
-            true => held.take(locks, watched, waiting).await?,
-            false => held.take_unawaited(locks, watched, waiting).await?,
+        let may_offer = self.locking.is_read_committed && waiting.wait == LockWait::Patiently;
+        let offer = self.locking.snapshot.filter(|_| may_offer && !self.is_repeated);
+        let grant = match offer.and_then(|snapshot| held.offer(snapshot)) {
+            _ if !is_awaited => held.take_unawaited(locks, watched, waiting).await?,
+            Some(offer) => Box::pin(held.take_offering(locks, watched, waiting, offer, packs)).await?,
+            None if packs => Box::pin(held.take_packed(locks, watched, waiting)).await?,
+            None => held.take(locks, watched, waiting).await?,
         };
         Ok(grant.inspect(|grant| self.note_grant(grant, key)))
     }

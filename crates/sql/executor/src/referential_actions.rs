@@ -235,6 +235,8 @@ impl Writer<'_> {
             .context
             .progress
             .update(|shown| shown.enter("cascading", None));
+        // An action serves many rows, and precedes all AFTER triggers.
+        self.run.leave_order();
         let mut bound = Vec::new();
         while let Some(action) = self.actions.queue.pop_front() {
             self.actions.earlier = self.actions.queue.len();

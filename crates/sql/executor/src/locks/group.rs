@@ -44,7 +44,9 @@ impl ExecutionContext {
             watched,
             speculative,
         } = own;
+        // The requests of a group offer no locks.
         if locks.is_empty()
+            || self.transaction.held.offer(self.since()).is_some()
             || plan.is_some_and(|plan| self.needs_no_grant(plan, locks, watched, &env.catalog))
         {
             return Ok(false);

@@ -7,6 +7,7 @@ mod guarded;
 mod holders;
 mod intermittent;
 mod memory;
+mod offer;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,6 +100,8 @@ pub struct HeldLocks {
     state: Mutex<State>,
     /// Locked while expired locks are released, which would also end a new grant of one of them.
     expiring: futures::lock::Mutex<()>,
+    /// The mark from which the running statement [offers](Self::begin_offer) its locks.
+    offered_from: AtomicUsize,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
     pub(crate) stamp: crate::stamps::OwnStamp,
@@ -131,6 +134,8 @@ struct State {
     overtaking: Option<usize>,
     /// The mark of the last statement that ran again.
     restart_mark: usize,
+    /// The mark of the last offer that has met a plea, and how many it has met.
+    pleas: (usize, usize),
     /// How many waits have reached `lock_timeout` since then, and in the attempt before.
     timeouts: usize,
     earlier_timeouts: usize,
@@ -231,6 +236,7 @@ impl HeldLocks {
             observer,
             state: Mutex::default(),
             expiring: futures::lock::Mutex::new(()),
+            offered_from: AtomicUsize::new(offer::NO_OFFER),
             transaction_id: OnceLock::new(),
             stamp: crate::stamps::OwnStamp::default(),
             used_sequences: Mutex::default(),

@@ -9,6 +9,9 @@
 //!
 //! Here foreign keys run in batches, before all triggers. So their locks are *held back* until the
 //! triggers have come to their turn. The same goes for deferred ones, statement by statement.
+//!
+//! That spares others most waits that PostgreSQL does not have. It need not be exact, since the
+//! statement [gives up](ExecutionContext::leave_order) its locks rather than cause a deadlock.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

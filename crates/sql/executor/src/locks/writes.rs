@@ -203,6 +203,7 @@ impl ExecutionContext {
             locks.push(new);
             return true;
         }
+        self.leave_order();
         if !self.may_pack() {
             return false;
         }
@@ -339,7 +340,9 @@ impl ExecutionContext {
         let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(key.clone(), mode);
         let has_room = noted.further.is_empty() && self.has_room(noted.count(), MAX_CHANGED_ROWS, &new);
-        if has_room && noted.ahead.insert(new.clone()) {
+        if !has_room {
+            self.leave_order();
+        } else if noted.ahead.insert(new.clone()) {
             noted.locks.push(new);
         }
         has_room

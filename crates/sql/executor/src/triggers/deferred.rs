@@ -72,6 +72,10 @@ impl ExecutionContext {
     pub async fn fire_deferred(&self, modes: Option<&ConstraintModes>, env: &Arc<Env>) -> SqlResult<()> {
         let is_due = |id| modes.is_none_or(|modes| !modes.defers(&mark(id), &env.catalog));
         let (mut unseen, mut needed) = (0, self.next_wanted());
+        if self.locking.locks_writes {
+            // The other checks follow all triggers, and an update moves no check to a later turn.
+            self.leave_order();
+        }
         loop {
             let (due, start, queue) = {
                 let mut deferred = self.transaction.deferred.lock();

@@ -18,6 +18,7 @@ mod long_keys;
 mod lost;
 mod merges;
 mod migrations;
+mod offers;
 mod order;
 mod packed;
 mod partition_reads;

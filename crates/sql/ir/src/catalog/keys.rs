@@ -457,6 +457,11 @@ pub fn awaited_transactions() -> Vec<u8> {
     [PREFIX, b"l\x0a"].concat()
 }
 
+/// The key that a session locks while it would give up others to end a deadlock. Nobody writes it.
+pub fn offer(session: u64) -> Bytes {
+    [PREFIX, b"l\x0b", &session.to_be_bytes()].concat().into()
+}
+
 /// The prefix of the keys under which processes count their sessions.
 pub fn sessions() -> Vec<u8> {
     [PREFIX, b"l\x02"].concat()

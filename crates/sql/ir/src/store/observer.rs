@@ -192,6 +192,15 @@ impl<'a> LockWatch<'a> {
         }
     }
 
+    /// The request is made again after a deadlock, which so does not count.
+    pub fn resume(&self) {
+        let state = &mut *self.state.lock();
+        (state.has_queued, state.is_answered) = (true, false);
+        if let Some(wait) = &mut state.wait {
+            wait.is_deadlock = false;
+        }
+    }
+
     /// All of its time counts as a wait for this key, unless an owner has named another.
     pub fn blame(&self, key: Option<Bytes>) {
         let state = &mut *self.state.lock();

@@ -6,7 +6,7 @@ use meridian_sql_types::SqlResult;
 use super::client::EngineSession;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::removers::MAX_REPETITIONS;
-use super::transaction::no_transaction;
+use super::transaction::{TransactionState, no_transaction};
 use crate::syntax;
 
 impl EngineSession {
@@ -48,6 +48,12 @@ impl EngineSession {
             let mut restarts = false;
             if let Some(start) = start {
                 result = self.lock_after(&frame, result).await;
+                // The checks may precede the triggers, which can give up their locks only here.
+                let is_current = |open: &&TransactionState| result.is_ok() && !open.scope.held.is_outdated();
+                if let Some(open) = self.open.as_ref().filter(is_current) {
+                    let is_shared = |storage| open.is_open_to_others(storage);
+                    result = Box::pin(frame.run.await_deferred_duplicate(modes, &frame.env, is_shared)).await;
+                }
                 restarts = !result.as_ref().is_err_and(has_ended_wait) && self.restarts(start).await?;
             }
             frame.run.release_unreported().await?;

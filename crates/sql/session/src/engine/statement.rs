@@ -174,6 +174,9 @@ impl EngineSession {
         };
         let mut run = self.engine.new_run(open, &self.sequences, earlier);
         (run.is_read_only, run.attempt) = (self.modes.begin.read_only, attempt);
+        if attempt > 0 {
+            open.scope.held.offer_kept();
+        }
         run.sequence_calls().has_fresh_snapshot = open.has_fresh_snapshot && !open.begin.serializable;
         Ok(Frame {
             run: Arc::new(run),

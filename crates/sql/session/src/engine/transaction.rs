@@ -295,6 +295,7 @@ impl Engine {
     ) -> ExecutionContext {
         open.log.sequences_before.get_or_init(|| state.lock().clone());
         open.show_catalogs();
+        open.scope.held.end_offer();
         let mut run = ExecutionContext::new(
             open.txn.clone(),
             self.session_scope(open, state),

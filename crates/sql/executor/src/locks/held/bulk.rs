@@ -17,6 +17,7 @@ use meridian_types::limits::MAX_BATCH_KEYS;
 use meridian_types::{Grant, KeyRange, Lock, LockList, LockWait, LockerId, PackedLocks, TableKey, Timestamp};
 
 use super::guarded::guarded_rows;
+use super::offer::Offer;
 use super::take::free_prefix;
 use super::{HeldLocks, State, Tenure, Waiting, covers};
 
@@ -180,11 +181,22 @@ impl HeldLocks {
     }
 
     /// Like [`Self::take`], but it packs the locks on rows, which are at least firm then.
-    pub async fn take_packed(
+    pub fn take_packed(
         &self,
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
+    ) -> impl Future<Output = SqlResult<Option<Grant>>> {
+        self.take_packed_under(locks, watched, waiting, None)
+    }
+
+    /// The same, but it also returns `None` once it has given up an `offer`.
+    pub(super) async fn take_packed_under(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        mut offer: Option<&mut Offer>,
     ) -> SqlResult<Option<Grant>> {
         let tenure = waiting.tenure.max(Tenure::Firm);
         let trying = |wait| Waiting {
@@ -211,7 +223,8 @@ impl HeldLocks {
         let (mut awaited, mut rest) = self.state.lock().divide(locks, tenure);
         let mut whole = Grant::default();
         loop {
-            let Some(grant) = self.take(awaited, watched.clone(), waiting).await? else {
+            let granted = self.take_under(awaited, watched.clone(), waiting, offer.as_deref_mut());
+            let Some(grant) = granted.await? else {
                 return Ok(None);
             };
             whole.newest = whole.newest.max(grant.newest);

@@ -19,6 +19,7 @@ use meridian_sql_types::error::state;
 use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
 use super::expiry::TENTATIVE_MS;
+use super::offer::Offer;
 use super::{HeldLocks, Waiting};
 use crate::locks::lock_on;
 
@@ -139,6 +140,7 @@ impl HeldLocks {
         locks: &mut Vec<Lock>,
         watched: &[KeyRange],
         waiting: Waiting,
+        mut offer: Option<&mut Offer>,
     ) -> SqlResult<Timestamp> {
         let (mark, mut newest) = (self.mark(), Timestamp::ZERO);
         loop {
@@ -158,11 +160,11 @@ impl HeldLocks {
                 (Vec::new(), vec![share])
             };
             self.release(&released, mark).await;
-            let Some(grant) = self.request(&awaited, Vec::new(), waiting, true).await? else {
+            let granted = self.await_and_hold(awaited, Vec::new(), waiting, offer.as_deref_mut());
+            let Some(grant) = granted.await? else {
                 return Ok(newest);
             };
             newest = newest.max(grant.newest);
-            self.state.lock().hold(awaited, waiting.tenure);
             *locks = tried.split_off(at);
         }
     }

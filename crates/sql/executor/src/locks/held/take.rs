@@ -19,7 +19,11 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
 
 use super::guarded::guarded_rows;
+use super::offer::{Offer, plead};
 use super::{HeldLocks, Hold, State, Tenure, Waiting, lock_timeout};
+
+/// The pause before a request is repeated after a plea.
+const PLEA_PAUSE_MS: u64 = 50;
 
 impl Hold {
     fn is_out_of_turn(self, spare: &Range<usize>) -> bool {
@@ -92,11 +96,22 @@ impl State {
 
 impl HeldLocks {
     /// Takes locks. Sends nothing if it holds all of them. `None`: the cluster has no locks.
-    pub async fn take(
+    pub fn take(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> impl Future<Output = SqlResult<Option<Grant>>> {
+        self.take_under(locks, watched, waiting, None)
+    }
+
+    /// The same, but it also returns `None` once it has given up an `offer`.
+    pub(super) async fn take_under(
         &self,
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         mut waiting: Waiting,
+        mut offer: Option<&mut Offer>,
     ) -> SqlResult<Option<Grant>> {
         let tenure = waiting.tenure;
         if tenure == Tenure::Promised {
@@ -113,18 +128,32 @@ impl HeldLocks {
         let mut locks = self.state.lock().missing(locks, tenure);
         let mut newest = Timestamp::ZERO;
         if waiting.wait == LockWait::Patiently && guarded_rows(&locks).next().is_some() {
-            newest = Box::pin(self.take_guarded(&mut locks, &watched, waiting)).await?;
-        } else if !locks.is_empty() && self.state.lock().may_hold_out_of_turn() {
+            newest = Box::pin(self.take_guarded(&mut locks, &watched, waiting, offer.as_deref_mut())).await?;
+        } else if offer.is_none() && !locks.is_empty() && self.state.lock().may_hold_out_of_turn() {
             newest = Box::pin(self.try_first(&mut locks, watched.clone(), waiting))
                 .await?
                 .newest;
         }
-        let Some(mut grant) = self.request(&locks, watched, waiting, true).await? else {
+        let Some(mut grant) = self.await_and_hold(locks, watched, waiting, offer).await? else {
             return Ok(None);
         };
-        self.state.lock().hold(locks, tenure);
         grant.newest = grant.newest.max(newest);
         Ok(Some(grant))
+    }
+
+    /// Waits for locks in their order, and records the grant.
+    pub(super) async fn await_and_hold(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        offer: Option<&mut Offer>,
+    ) -> SqlResult<Option<Grant>> {
+        if let Some(offer) = offer {
+            return Box::pin(self.take_singly(locks, watched, waiting, offer)).await;
+        }
+        let grant = self.request(&locks, watched, waiting, true).await?;
+        Ok(grant.inspect(|_| self.state.lock().hold(locks, waiting.tenure)))
     }
 
     /// Like [`Self::take`], but the locks stay unconfirmed if an owner is in another region. The
@@ -239,48 +268,64 @@ impl HeldLocks {
         self.ask(&*locker, locks, watched, waiting, is_awaited).await
     }
 
-    /// The same through one of its lockers.
+    /// The same through one of its lockers. After a deadlock it asks again, as long as a member of
+    /// the cycle offers locks.
     pub(super) async fn ask(
         &self,
         locker: &dyn Locker,
         locks: &[Lock],
-        watched: Vec<KeyRange>,
+        mut watched: Vec<KeyRange>,
         waiting: Waiting,
         is_awaited: bool,
     ) -> SqlResult<Option<Grant>> {
         let is_promised = waiting.tenure == Tenure::Promised;
-        let request = LockRequest {
-            locks: locks.to_vec(),
-            watched,
-            wait: waiting.wait,
-            is_firm: waiting.tenure >= Tenure::Firm,
-        };
-        let watch = LockWatch::new(self.observer.as_deref());
-        let asked = match is_awaited {
-            true => watch.lock(locker, request, is_promised, waiting.timeout_ms),
-            false => watch.lock_unawaited(locker, request, waiting.timeout_ms),
-        };
         // The engine's own limits bound how long it holds other locks, so they include the transit.
         let is_own_limit = waiting.tenure == Tenure::Tentative || waiting.wait == LockWait::Together;
-        let outcome = match waiting.timeout_ms {
-            millis @ 1.. if is_own_limit => match select(asked, self.store.sleep(millis)).await {
-                Either::Left((outcome, _)) => Some(outcome),
-                Either::Right(_) => None,
-            },
-            millis => watch.within_timeout(asked, &*self.store, millis).await,
-        };
-        let Some(outcome) = outcome else {
-            watch.blame(likeliest_key(locks));
-            self.state.lock().timeouts += usize::from(!is_own_limit);
-            return Err(lock_timeout());
-        };
-        match outcome? {
-            LockOutcome::Granted(grant) => Ok(Some(grant)),
-            LockOutcome::Deadlock { cycle } => Err(deadlock(&cycle)),
-            // The transaction has seen a cluster version with locks.
-            LockOutcome::Unsupported if is_promised => Err(Refusal::UnknownVersion.error()),
-            LockOutcome::Unsupported => Ok(None),
+        let watch = LockWatch::new(self.observer.as_deref());
+        let (mut timeout_ms, mut kept_plea) = (waiting.timeout_ms, None);
+        loop {
+            let request = LockRequest {
+                locks: locks.to_vec(),
+                watched: match waiting.wait {
+                    LockWait::Never { .. } => std::mem::take(&mut watched),
+                    _ => watched.clone(),
+                },
+                wait: waiting.wait,
+                is_firm: waiting.tenure >= Tenure::Firm,
+            };
+            let asked = match is_awaited {
+                true => watch.lock(locker, request, is_promised, timeout_ms),
+                false => watch.lock_unawaited(locker, request, timeout_ms),
+            };
+            let outcome = match timeout_ms {
+                millis @ 1.. if is_own_limit => match select(asked, self.store.sleep(millis)).await {
+                    Either::Left((outcome, _)) => Some(outcome),
+                    Either::Right(_) => None,
+                },
+                millis => watch.within_timeout(asked, &*self.store, millis).await,
+            };
+            let Some(outcome) = outcome else { break };
+            let cycle = match outcome? {
+                LockOutcome::Granted(grant) => return Ok(Some(grant)),
+                LockOutcome::Deadlock { cycle } => cycle,
+                // The transaction has seen a cluster version with locks.
+                LockOutcome::Unsupported if is_promised => return Err(Refusal::UnknownVersion.error()),
+                LockOutcome::Unsupported => return Ok(None),
+            };
+            let Some(plea) = Box::pin(plead(&*self.store, &cycle)).await else {
+                return Err(deadlock(&cycle));
+            };
+            drop(kept_plea.replace(plea));
+            watch.resume();
+            self.store.sleep(PLEA_PAUSE_MS).await;
+            if (1..=PLEA_PAUSE_MS).contains(&timeout_ms) {
+                break;
+            }
+            timeout_ms = timeout_ms.saturating_sub(PLEA_PAUSE_MS);
         }
+        watch.blame(likeliest_key(locks));
+        self.state.lock().timeouts += usize::from(!is_own_limit);
+        Err(lock_timeout())
     }
 }
 

@@ -53,6 +53,10 @@ impl EngineSession {
             }
             (result, repeated) => repeated.and(result),
         };
+        if let Some(open) = &self.open {
+            // The run of a cursor goes on in later calls.
+            open.scope.held.end_offer();
+        }
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
         if let Err(error) = &result {

@@ -167,7 +167,7 @@ impl<'r> Writer<'r> {
         check_entry(&self.table, &entry)?;
         if entry.is_unique && is_new {
             self.refuse_gap(&entry)?;
-            self.run.note_added_key(&entry.key);
+            self.run.note_unlocked(&entry.key, LockMode::ForUpdate);
         }
         // A row that keeps its key is locked together with its other changes.
         if entry.is_unique && (entry.index > 0 || is_new) {

@@ -23,7 +23,10 @@ impl ExecutionContext {
         if self.locking.notes_changed_rows {
             let mut changed = self.statement.changed_rows.lock();
             let is_known = |lock: &Lock| lock.mode == mode && lock.key.0 == *key;
-            if changed.len() < MAX_CHANGED_ROWS && !changed.iter().any(is_known) {
+            if changed.len() >= MAX_CHANGED_ROWS {
+                drop(changed);
+                self.note_unlocked(key, mode);
+            } else if !changed.iter().any(is_known) {
                 changed.push(lock_on(key.clone(), mode));
             }
         }

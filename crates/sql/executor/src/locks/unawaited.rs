@@ -85,7 +85,7 @@ impl ExecutionContext {
     /// Notes the lock on a referenced row. The arguments are those of a [`Reference`].
     pub(crate) fn want_reference(&self, constraint: Oid, key: Bytes, entry: Option<&[u8]>, guard: &Bytes) {
         if !self.locking.locks_writes {
-            return;
+            return self.note_unlocked(guard, LockMode::RowShare);
         }
         self.want_lock(guard, LockMode::RowShare);
         let references = &mut self.transaction.premises.lock().references;

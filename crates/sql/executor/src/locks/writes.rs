@@ -46,8 +46,6 @@ pub(super) const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
 /// A transaction with so many other locks takes no more removal keys.
 const MAX_REMOVALS: usize = MAX_TXN_KEYS;
-/// An autocommit statement knows so many of the keys that it has added.
-const MAX_ADDED: usize = 64;
 /// Further ranges are watched together with their whole tables.
 pub(super) const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
@@ -79,8 +77,11 @@ pub(crate) struct WriteLocks {
     handlers: usize,
     /// The rows that ON CONFLICT has inserted, if they have several unique keys.
     pub(super) speculative: Vec<SpeculativeRow>,
-    /// The first keys that an autocommit statement has added, each after so many changed rows.
-    added: Vec<(usize, Bytes)>,
+    /// What an autocommit statement would lock besides its first changed rows, each after so many
+    /// of these.
+    unlocked: Vec<(usize, Lock)>,
+    /// So many of them have gone with earlier requests.
+    asked_unlocked: usize,
     /// The causes of the last violation.
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
@@ -110,6 +111,8 @@ pub struct Handling {
     /// How far the fields of [`WriteLocks`] with these names had come at its beginning.
     locks: usize,
     asked: usize,
+    unlocked: usize,
+    asked_unlocked: usize,
     of_tables: usize,
     tables: usize,
     has_further: bool,
@@ -139,6 +142,8 @@ impl Handling {
         } else {
             earlier.end
         };
+        noted.unlocked.truncate(self.unlocked);
+        noted.asked_unlocked = noted.asked_unlocked.min(self.asked_unlocked);
         noted.of_tables.truncate(self.of_tables);
         noted.tables.truncate(self.tables);
         if !self.has_further {
@@ -234,6 +239,8 @@ impl ExecutionContext {
             run: self.number,
             locks: noted.locks.len(),
             asked: noted.asked,
+            unlocked: noted.unlocked.len(),
+            asked_unlocked: noted.asked_unlocked,
             of_tables: noted.of_tables.len(),
             tables: noted.tables.len(),
             has_further: !noted.further.is_empty(),
@@ -257,28 +264,34 @@ impl ExecutionContext {
         }
     }
 
-    /// Notes a new unique key of an autocommit statement for [`Self::lock_earlier_writes`]. A
-    /// handled one might be undone, or be locked during the wait for an arbiter.
-    pub(crate) fn note_added_key(&self, key: &Bytes) {
-        if self.locking.is_read_committed && !self.locking.locks_writes {
-            let rows = self.statement.changed_rows.lock().len();
-            let noted = &mut *self.statement.write_locks.lock();
-            if noted.handlers == 0 && noted.added.len() < MAX_ADDED {
-                noted.added.push((rows, key.clone()));
-            }
+    /// Notes a key that an autocommit statement writes or refers to, for
+    /// [`Self::lock_earlier_writes`].
+    pub(crate) fn note_unlocked(&self, key: &Bytes, mode: LockMode) {
+        if !self.locking.is_read_committed || self.locking.locks_writes {
+            return;
+        }
+        let rows = self.statement.changed_rows.lock().len();
+        let noted = &mut *self.statement.write_locks.lock();
+        if noted.handlers > 0 {
+            // ON CONFLICT would hold no key of its row while it waits for an arbiter.
+            self.leave_order();
+        }
+        if noted.unlocked.len() < MAX_LOCKS {
+            noted.unlocked.push((rows, lock_on(key.clone(), mode)));
         }
     }
 
     /// Takes the locks for the writes so far, which would otherwise follow those of a later write.
-    /// An autocommit statement knows only the first rows that it has changed, and keys that it has
-    /// added.
     pub async fn lock_earlier_writes(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let (mut locks, mut watched) = (Vec::new(), Vec::new());
         if !self.locking.locks_writes {
-            locks.extend_from_slice(&self.statement.changed_rows.lock());
-            for (rows, key) in self.statement.write_locks.lock().added.iter().rev() {
-                locks.insert(locks.len().min(*rows), lock_on(key.clone(), LockMode::ForUpdate));
-            }
+            let rows = self.statement.changed_rows.lock().clone();
+            let noted = &mut *self.statement.write_locks.lock();
+            let asked = std::mem::replace(&mut noted.asked_unlocked, noted.unlocked.len());
+            let mut all = noted.unlocked.get(asked..).unwrap_or_default().to_vec();
+            all.extend(rows.into_iter().enumerate());
+            all.sort_by_key(|(position, _)| *position);
+            locks.extend(all.into_iter().map(|(_, lock)| lock));
             retain_shared(&mut locks, is_shared);
             self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
         }

@@ -264,6 +264,51 @@ async fn a_session_lock_follows_the_keys_that_its_routine_has_added() {
     }
 }
 
+#[tokio::test]
+async fn a_session_lock_follows_many_writes_and_handled_ones() {
+    let mut sessions = Sessions::read_committed().await;
+    let (add, lock) = ("INSERT INTO t VALUES", "SELECT pg_advisory_xact_lock(1)");
+    for (theirs, own, then) in [
+        ("@ (200)", "INSERT INTO t SELECT generate_series(101, 200)", lock),
+        ("@ (5)", "@ (5) ON CONFLICT DO NOTHING", lock),
+        (
+            "@ (6)",
+            "BEGIN @ (6); EXCEPTION WHEN unique_violation THEN END",
+            lock,
+        ),
+        ("@ (7, 0, 7)", "@ (8, 0, 7) ON CONFLICT (u) DO NOTHING", "@ (8)"),
+        ("DELETE FROM t WHERE id = 200", "UPDATE t SET n = 0", lock),
+        (
+            "DELETE FROM t WHERE id = 1",
+            "INSERT INTO child VALUES (1, 1)",
+            lock,
+        ),
+    ] {
+        let script = format!(
+            "
+            b: BEGIN; {theirs}
+            a: DO 'BEGIN {own}; PERFORM pg_advisory_lock(1); END' => waits
+            b: {then}
+            b: ROLLBACK
+            a resumes
+            a: SELECT pg_advisory_unlock(1) => t"
+        );
+        sessions.run(&script.replace('@', add)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_session_lock_follows_no_key_that_was_undone() {
+    let script = "
+        b: SELECT pg_advisory_lock(1)
+        a: DO $$ BEGIN BEGIN INSERT INTO t VALUES (5); RAISE 'undo'; \
+            EXCEPTION WHEN raise_exception THEN END; PERFORM pg_advisory_lock(1); END $$ => waits
+        b: BEGIN; INSERT INTO t VALUES (5); ROLLBACK
+        b: SELECT pg_advisory_unlock(1) => t
+        a resumes";
+    read_committed(script).await;
+}
+
 /// `c` releases the row with the lower key while the commit waits for the one that it needs first.
 #[tokio::test]
 async fn a_commit_waits_for_deferred_references_in_their_order() {

@@ -82,6 +82,36 @@ impl PendingCheck {
     }
 }
 
+/// A transaction remembers the new primary keys of so many rows.
+const MAX_MOVES: usize = 1_000;
+
+/// Where the rows of deferred checks may have gone. A row that only gets another primary key has no
+/// new check.
+#[derive(Default)]
+pub(crate) struct Moves {
+    /// The old and the new keys of rows.
+    rows: BTreeSet<(Bytes, Bytes)>,
+    /// The tables with further ones.
+    tables: BTreeSet<Oid>,
+}
+
+impl Moves {
+    pub(crate) fn note(&mut self, table: &Table, old: &Bytes, new: &Bytes) {
+        if self.rows.len() < MAX_MOVES && table.foreign_keys.iter().any(|key| key.is_deferrable) {
+            self.rows.insert((old.clone(), new.clone()));
+        } else {
+            self.tables.insert(table.oid);
+        }
+    }
+
+    /// The keys that rows have got in place of this one.
+    fn successors(&self, old: &Bytes) -> Vec<Bytes> {
+        let later = self.rows.range((old.clone(), Bytes::new())..);
+        let own = later.take_while(|(known, _)| known == old);
+        own.map(|(_, new)| new.clone()).collect()
+    }
+}
+
 /// The positions of columns in the rows of a table.
 pub(super) fn positions(table: &Table, ids: &[u32]) -> Vec<usize> {
     ids.iter().filter_map(|id| table.position(*id)).collect()
@@ -446,7 +476,10 @@ impl ExecutionContext {
                 let keys = batch.iter().map(|at| row_key(child, &checks[*at].row)).collect();
                 for (at, stored) in batch.iter().zip(self.txn.get(keys, false).await?) {
                     crate::pace(1).await;
-                    if !self.refers(child, key, stored, &checks[*at].values, env).await? {
+                    let check = &checks[*at];
+                    if !self.refers(child, key, stored, &check.values, env).await?
+                        && !self.refers_after_move(child, key, check, env).await?
+                    {
                         retracted.insert(*at);
                     }
                 }
@@ -457,14 +490,43 @@ impl ExecutionContext {
         Ok(checks)
     }
 
+    /// Whether a row has the values of a check under a key to which the check's row may have moved.
+    async fn refers_after_move(
+        &self,
+        child: &Table,
+        key: &ForeignKey,
+        check: &PendingCheck,
+        env: &Arc<Env>,
+    ) -> SqlResult<bool> {
+        let (mut pending, mut seen) = (vec![row_key(child, &check.row)], BTreeSet::new());
+        while let Some(old) = pending.pop() {
+            let found = self.transaction.moves.read(|moves| moves.successors(&old));
+            let mut new = found.unwrap_or_default();
+            new.retain(|new| seen.insert(new.clone()));
+            if new.is_empty() {
+                continue;
+            }
+            for stored in self.txn.get(new.clone(), false).await? {
+                crate::pace(1).await;
+                if self.refers(child, key, stored, &check.values, env).await? {
+                    return Ok(true);
+                }
+            }
+            pending.append(&mut new);
+        }
+        Ok(false)
+    }
+
     /// Whether the transaction has updated or deleted rows of a table, and the others are certain
-    /// to be where their checks say. A row that only gets another key has no new check.
+    /// to be where their checks and [`Moves`] say.
     fn shows_retractions(&self, child: &Table) -> bool {
-        let (changes, moved) = (self.transaction.changes.of(child), &self.transaction.moved_tables);
+        let (changes, moves) = (self.transaction.changes.of(child), &self.transaction.moves);
+        let has_same_keys = |old: &Table| old.storage == child.storage && old.primary() == child.primary();
         changes.changed > changes.added
-            && !moved.is_used_and(|tables| tables.contains(&child.oid))
+            && !moves.is_used_and(|moves| moves.tables.contains(&child.oid))
             && (child.primary()).is_some_and(|index| index.expressions().next().is_none())
-            && (self.committed.as_ref()).is_none_or(|catalog| catalog.table(child.oid) == Some(child))
+            && (self.committed.as_ref())
+                .is_none_or(|catalog| catalog.table(child.oid).is_some_and(has_same_keys))
     }
 
     /// Whether the row that a foreign key means exists.

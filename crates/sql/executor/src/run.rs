@@ -20,6 +20,7 @@ use crate::cache::ResultCache;
 use crate::checks::PostponedChecks;
 use crate::counts::RowChanges;
 use crate::cte::Ctes;
+use crate::foreign_keys::Moves;
 use crate::locks::{Premises, Turns, WriteLocks};
 use crate::monitoring::{Calls, Command, StatisticsSnapshot};
 use crate::prefetch::Prefetched;
@@ -98,8 +99,8 @@ pub struct TransactionScope {
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The foreign keys that some of its writes have bypassed, as in a replica's session.
     pub bypassed_keys: Mutex<BTreeSet<Oid>>,
-    /// The tables in which it has changed a primary key, even if that is undone.
-    pub(crate) moved_tables: Seldom<BTreeSet<Oid>>,
+    /// The primary keys that it has changed, even if that is undone.
+    pub(crate) moves: Seldom<Moves>,
     /// The tables that it has written.
     pub written_tables: Mutex<BTreeSet<u32>>,
     /// Those of them that were published at its first write.
@@ -171,7 +172,7 @@ impl TransactionScope {
             deferring_runs: AtomicI64::new(0),
             constraints: Mutex::default(),
             bypassed_keys: Mutex::default(),
-            moved_tables: Seldom::default(),
+            moves: Seldom::default(),
             written_tables: Mutex::default(),
             prepared_tables: Mutex::default(),
             recorded_tables: crate::RecordedTables::default(),

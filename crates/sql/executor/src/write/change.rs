@@ -123,7 +123,11 @@ impl Writer<'_> {
                     .row_moved(&mut self.mover, old_key.clone(), Some(key));
             }
             if loses_key {
-                self.run.transaction.moved_tables.lock().insert(self.table.oid);
+                self.run
+                    .transaction
+                    .moves
+                    .lock()
+                    .note(&self.table, &old_key, new_key);
                 if let Some(step) = *step.get_or_insert_with(|| self.next_step()) {
                     for pointer in Move::pointers(&old_key, new_key, step) {
                         self.run.txn.delete(pointer).await?;

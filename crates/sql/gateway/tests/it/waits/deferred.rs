@@ -64,16 +64,20 @@ async fn it_finds_a_child_that_a_delete_has_waited_for() {
 async fn a_check_does_not_wait_for_a_row_that_is_no_longer_referred_to() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(DEFER).await;
-    for change in [
-        "DELETE FROM child",
-        "UPDATE child SET parent = 2",
-        "UPDATE child SET parent = NULL",
+    let alter = "ALTER TABLE child ALTER parent SET DEFAULT 2;";
+    for (first, change) in [
+        ("", "DELETE FROM child"),
+        ("", "UPDATE child SET parent = 2"),
+        ("", "UPDATE child SET parent = NULL"),
+        ("", "UPDATE child SET id = 2; UPDATE child SET parent = 2"),
+        ("", "UPDATE child SET id = 2; DELETE FROM child"),
+        (alter, "DELETE FROM child"),
     ] {
         for check in ["", "SET CONSTRAINTS ALL IMMEDIATE;"] {
             let script = format!(
                 "
                 a: DELETE FROM child
-                a: BEGIN; INSERT INTO child VALUES (1, 1); {change}; UPDATE t SET n = 0 WHERE id = 3
+                a: BEGIN; {first} INSERT INTO child VALUES (1, 1); {change}; UPDATE t SET n = 0 WHERE id = 3
                 b: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
                 b: UPDATE t SET n = 1 WHERE id = 3 => waits
                 a: {check} COMMIT
@@ -97,6 +101,9 @@ async fn a_reference_that_outlasts_the_changes_of_its_row_is_checked() {
             "DELETE FROM @ WHERE id = 2",
             "UPDATE @ SET id = 3 WHERE id = 1",
             "UPDATE @ SET id = 3 WHERE id = 1; UPDATE @ SET id = 1 WHERE id = 2",
+            "UPDATE @ SET id = 3 WHERE id = 1; UPDATE @ SET id = 4 WHERE id = 3",
+            "INSERT INTO @ SELECT generate_series(3, 1100); UPDATE @ SET id = -id WHERE id > 1; \
+                UPDATE @ SET id = 0 WHERE id = 1",
             "UPDATE @ SET parent = 1; UPDATE @ SET parent = 9",
             "SAVEPOINT s; DELETE FROM @; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO s",
             "INSERT INTO @ VALUES (3, 9); DELETE FROM @ WHERE id = 1",

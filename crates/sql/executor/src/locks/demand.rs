@@ -2,7 +2,7 @@
 //! rows that the reader never gets to.
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::plan::{JoinKind, Plan, SetOperation};
+use meridian_sql_ir::plan::{Plan, SetOperation};
 
 use crate::ExecutionContext;
 
@@ -40,19 +40,26 @@ pub(super) fn clause_id(input: &Plan) -> usize {
 
 impl ExecutionContext {
     /// Comes right before a plan starts. Tells the locking clause that gives it its rows, if there
-    /// is one, how they are read. The search ends at an operator that can drop rows, because each
-    /// of those would cost a round trip.
+    /// is one, how they are read. Each row that an operator between them drops can cost a round
+    /// trip. The search ends where PostgreSQL reads ahead too.
     pub fn note_demand(&self, mut plan: &Plan, demand: Demand) {
         // Nothing may act on a row whose lock is deferred.
         let may_act = demand != Demand::All;
         let noted = loop {
             plan = match plan {
                 Plan::Project(input, exprs) if may_act || !exprs.iter().any(Expr::can_wait) => input,
-                Plan::With { body: input, .. } | Plan::Snapshot(input) if may_act => input,
+                Plan::Filter(input, _)
+                | Plan::ProjectSet(input, _)
+                | Plan::With { body: input, .. }
+                | Plan::Snapshot(input)
+                    if may_act =>
+                {
+                    input
+                }
                 // A hash join that spills reads all left rows before it returns one.
                 Plan::Join(join)
                     if may_act
-                        && join.kind == JoinKind::Left
+                        && join.kind.streams_left()
                         && (join.is_lateral
                             || join.lookup.as_ref().is_some_and(|lookup| lookup.is_expected)) =>
                 {

@@ -46,6 +46,22 @@ async fn a_query_locks_only_the_rows_that_are_read() {
                 2,
             ),
             (format!("SELECT FROM ({ALL}) s LIMIT 1 OFFSET 2"), 3),
+            (
+                format!("SELECT FROM ({ALL} LIMIT 200) s WHERE id % 3 = 0 LIMIT 1 OFFSET 1"),
+                6,
+            ),
+            (
+                format!("SELECT FROM (SELECT generate_series(id, id) FROM ({ALL}) s) g LIMIT 1"),
+                1,
+            ),
+            (
+                format!("SELECT FROM ({ALL}) s, LATERAL generate_series(3, id) LIMIT 1"),
+                3,
+            ),
+            (
+                format!("SELECT FROM ({ALL}) s JOIN t ON t.u = s.id - 1 LIMIT 1"),
+                2,
+            ),
             ("SELECT WHERE head() = 1".to_owned(), 1),
             (block(&format!("{ALL} INTO x")), 1),
             (block(&format!("{ALL} NOWAIT INTO x")), 1),

@@ -83,6 +83,14 @@ impl ExecutionContext {
         Ok(())
     }
 
+    /// For a statement inside this one whose scans read another view.
+    #[must_use]
+    pub fn reading(&self, view: Arc<dyn Transaction>) -> Self {
+        let mut inner = self.nested();
+        inner.frozen = view.into();
+        inner
+    }
+
     pub(crate) fn frozen_view(&self) -> SqlResult<Arc<dyn Transaction>> {
         let view = self.txn.frozen();
         view.ok_or_else(|| SqlError::internal("the transaction cannot hide writes from a statement"))

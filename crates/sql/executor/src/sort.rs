@@ -250,7 +250,7 @@ impl ExecutionContext {
     }
 
     /// How many rows LIMIT keeps.
-    async fn limit_count(&self, limit: &Limit, env: &Arc<Env>) -> SqlResult<u64> {
+    pub(crate) async fn limit_count(&self, limit: &Limit, env: &Arc<Env>) -> SqlResult<u64> {
         let code = state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE;
         let count = self.row_count(limit.count.as_ref(), "LIMIT", code, env);
         Ok(count.await?.unwrap_or(u64::MAX))

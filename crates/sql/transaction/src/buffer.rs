@@ -91,7 +91,7 @@ struct Tier {
 
 /// Keeps the versions that the transaction had at one moment.
 pub(crate) struct Mark {
-    buffer: Arc<Buffer>,
+    pub(crate) buffer: Arc<Buffer>,
     pub(crate) epoch: u64,
 }
 

@@ -24,6 +24,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
+pub use self::reads::Moment;
 use self::reads::{Sight, View};
 pub(crate) use self::sizes::{Growth, Size, Sizes, is_entry, is_row_key, store_limits};
 pub(crate) use self::writes::Load;

@@ -2,7 +2,11 @@
 //!
 //! The query computes all its rows at once, and its locking clause notes their keys. If the clause
 //! is *deferred*, it locks nothing, and the reader locks each row before it returns it.
+//!
+//! The *partners* of a row are the values that it has from unlocked inputs of its joins. A recheck
+//! joins the newest versions of the locked rows with these.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,8 +15,9 @@ use meridian_sql_ir::catalog::{Catalog, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
+use meridian_sql_types::encoding::row::encode_columns;
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlResult};
 
 use super::Demand;
 use super::demand::clause_id;
@@ -20,8 +25,19 @@ use super::rows::SPARE_CANDIDATES;
 use crate::rows::{decode, row_key};
 use crate::{BATCH, ExecutionContext, Rows, load_row, produce};
 
-/// A query whose keys need more memory locks all its rows at once.
+/// A query whose candidates need more memory locks all its rows at once.
 const MAX_BYTES: usize = 64 << 20;
+
+/// What a reader that can recheck rows tells of their query, which has no effects.
+#[derive(Clone, Copy)]
+pub struct Deferral {
+    /// How many rows it takes at once.
+    pub first: usize,
+    /// How many partners a row has. If there are any, the top of the plan only drops them.
+    pub partners: usize,
+    /// Whether it needs the results, because a LIMIT lets rows move up.
+    pub keeps_results: bool,
+}
 
 /// The keys of the rows of a locking query.
 pub struct Candidates {
@@ -31,8 +47,11 @@ pub struct Candidates {
     locks: Vec<RowLock>,
     /// For each row, the primary keys of its locked tables.
     keys: Vec<Row>,
+    /// For each row, if the [`Deferral`] asks for them.
+    partners: Vec<Row>,
+    results: Vec<Row>,
     is_deferred: bool,
-    /// The keys of further rows did not fit.
+    /// Further rows did not fit.
     is_cut: bool,
     held: Held,
 }
@@ -71,21 +90,92 @@ impl Candidates {
             clause: clause_id(input),
             locks,
             keys: Vec::new(),
+            partners: Vec::new(),
+            results: Vec::new(),
             is_deferred,
             is_cut: false,
             held,
         }
     }
 
+    /// Counts the memory of a part of a row, unless that is too much.
+    fn admits(&mut self, part: &Row) -> bool {
+        self.is_cut = self.is_cut
+            || self.held.bytes() > MAX_BYTES
+            || self.held.add_row(part, size::slot::<Row>()).is_err();
+        !self.is_cut
+    }
+
     fn add(&mut self, keys: Vec<Row>) {
         for key in keys {
-            self.is_cut = self.is_cut
-                || self.held.bytes() > MAX_BYTES
-                || self.held.add_row(&key, size::slot::<Row>()).is_err();
-            if !self.is_cut {
+            if self.admits(&key) {
                 self.keys.push(key);
             }
         }
+    }
+
+    /// Takes the partners from the next rows of the query.
+    fn keep(&mut self, rows: &mut [Row], deferral: Deferral) {
+        for row in rows {
+            let partners = row.split_off(row.len().saturating_sub(deferral.partners));
+            if !partners.is_empty() && self.admits(&partners) {
+                self.partners.push(partners);
+            }
+            if deferral.keeps_results && self.admits(row) {
+                self.results.push(row.clone());
+            }
+        }
+    }
+
+    /// These candidates, followed by the others among the rows of the same query with a higher
+    /// LIMIT. Each of those rows has its result, its partners and its keys. A position does not
+    /// identify a row, since the order of the query need not be total.
+    pub fn extended(&self, rows: Vec<Row>, mut held: Held) -> SqlResult<Self> {
+        let identity = |key: &[Datum], partners: &[Datum]| {
+            let mut bytes = Vec::new();
+            encode_columns((1..).zip(key.iter().chain(partners)), &mut bytes);
+            bytes
+        };
+        let mut known: BTreeMap<Vec<u8>, usize> = BTreeMap::new();
+        for (number, key) in self.keys.iter().enumerate() {
+            *known.entry(identity(key, self.partners(number))).or_default() += 1;
+        }
+        let key_width: usize = self.locks.iter().map(|lock| lock.key.len()).sum();
+        let (mut keys, mut partners) = (self.keys.clone(), self.partners.clone());
+        let mut results = self.results.clone();
+        for mut row in rows {
+            let key = row.split_off(row.len().saturating_sub(key_width));
+            let joined = row.split_off(row.len().saturating_sub(self.partners(0).len()));
+            match known.get_mut(&identity(&key, &joined)) {
+                Some(count) if *count > 0 => *count -= 1,
+                _ => {
+                    keys.push(key);
+                    partners.extend((!joined.is_empty()).then_some(joined));
+                    results.push(row);
+                }
+            }
+        }
+        for part in [&keys, &partners, &results] {
+            held.add_rows(part)?;
+        }
+        Ok(Self {
+            locks: self.locks.clone(),
+            keys,
+            partners,
+            results,
+            held,
+            ..*self
+        })
+    }
+
+    /// The partners of the row with this number.
+    pub fn partners(&self, number: usize) -> &[Datum] {
+        self.partners.get(number).map_or(&[], Vec::as_slice)
+    }
+
+    /// What the query has returned for it, if that is kept.
+    pub fn result(&self, number: usize) -> Option<&Row> {
+        self.results.get(number)
     }
 
     /// The values of the primary keys, for each row. Without deferral, later rows may be missing.
@@ -102,7 +192,6 @@ impl Candidates {
     }
 
     /// Whether the row with this number was in a partition that is emptied or rewritten by now.
-    /// Deferral keeps only the partitioned table locked.
     pub fn has_lost_partition(&self, number: usize, catalog: &Catalog) -> bool {
         let mut keys = self.locks.iter().zip(self.stored_keys(number));
         self.is_deferred
@@ -110,7 +199,8 @@ impl Candidates {
             && keys.any(|(lock, key)| lock.table.is_partitioned() && catalog.located(&key).is_none())
     }
 
-    fn has_partitions(&self) -> bool {
+    /// Whether one of the tables is partitioned.
+    pub fn has_partitions(&self) -> bool {
         self.locks.iter().any(|lock| lock.table.is_partitioned())
     }
 
@@ -124,6 +214,11 @@ impl Candidates {
         self.locks.iter().all(|lock| lock.wait == LockWait::Wait)
     }
 
+    /// Whether all tables have SKIP LOCKED.
+    pub fn always_skips(&self) -> bool {
+        self.locks.iter().all(|lock| lock.wait == LockWait::Skip)
+    }
+
     /// Whether a table has SKIP LOCKED.
     pub fn skips(&self) -> bool {
         self.locks.iter().any(|lock| lock.wait == LockWait::Skip)
@@ -131,7 +226,7 @@ impl Candidates {
 
     /// Takes ROW SHARE on the tables, which keeps their rows in place until these are locked.
     pub async fn lock_tables(&self, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
-        run.lock_intentions(&self.locks, env).await
+        run.lock_intentions(&self.locks, &self.keys, env).await
     }
 
     /// Locks up to `wanted` rows, from the one with the number `first`. Returns their numbers.
@@ -145,25 +240,29 @@ impl Candidates {
         self.lock_among(run, &self.keys, (first, wanted), env).await
     }
 
-    /// Whether a row can be followed to a new primary key. That needs the pointers of all nodes.
-    pub fn can_follow(&self, run: &ExecutionContext) -> bool {
-        self.locks.len() == 1 && Feature::RowIdentity.is_enabled(&*run.txn)
-    }
-
-    /// Locks a row that was followed, and returns its primary key. `None`: it is skipped.
+    /// Locks the rows of a candidate where they were followed to, and returns their primary keys.
+    /// `moved` has for each table the new place and the row there, if it has one. `None`: the
+    /// candidate is skipped.
     pub async fn lock_moved(
         &self,
         run: &ExecutionContext,
-        (place, stored): (Bytes, Bytes),
+        number: usize,
+        moved: Vec<Option<(Bytes, Bytes)>>,
         env: &Arc<Env>,
     ) -> SqlResult<Option<Row>> {
-        let [RowLock { table, .. }] = self.locks.as_slice() else {
-            return Err(SqlError::internal("a row of several tables has moved"));
-        };
-        let key = match table.is_partitioned() {
-            true => vec![Datum::Bytea(place)],
-            false => primary_key(run, table, stored, env).await?,
-        };
+        let mut old = self.keys.get(number).map_or(&[][..], Vec::as_slice);
+        if moved.iter().all(Option::is_none) {
+            return Ok(Some(old.to_vec()));
+        }
+        let mut key = Row::new();
+        for (lock, moved) in self.locks.iter().zip(moved) {
+            let own = old.split_off(..lock.key.len()).unwrap_or_default();
+            match moved {
+                None => key.extend_from_slice(own),
+                Some((place, _)) if lock.table.is_partitioned() => key.push(Datum::Bytea(place)),
+                Some((_, stored)) => key.extend(primary_key(run, &lock.table, stored, env).await?),
+            }
+        }
         let taken = self
             .lock_among(run, std::slice::from_ref(&key), (0, 1), env)
             .await?;
@@ -215,38 +314,66 @@ impl Candidates {
 }
 
 impl ExecutionContext {
-    /// Computes all rows of a query, and their keys if it ends with a locking clause. `may_defer`:
-    /// the query has no effects, and the caller can recheck a row that changes before its lock.
+    /// Computes all rows of a query, and their keys if it ends with a locking clause. Without a
+    /// deferral, it locks them all.
     pub async fn open_candidates(
         &self,
         plan: &Plan,
-        may_defer: bool,
+        deferral: Option<Deferral>,
         env: Arc<Env>,
     ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
         let clause = clause_of(plan);
-        // Only READ COMMITTED can move to the snapshot of a recheck, which must find a row that has
-        // a new primary key. SKIP LOCKED needs none.
-        let follows_rows = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn);
-        let never_waits = |locks: &[RowLock]| locks.iter().all(|lock| lock.wait == LockWait::Skip);
-        // No pointer leads to another partition, and after a schema change one may be a bulk load.
-        let can_recheck = |locks: &[RowLock]| match locks.iter().any(|lock| lock.table.is_partitioned()) {
-            true => never_waits(locks) && self.committed.is_none(),
-            false => follows_rows || never_waits(locks),
+        let deferral = match deferral.zip(clause) {
+            Some((deferral, clause)) if self.defers(clause, deferral.first, &env).await? => Some(deferral),
+            _ => None,
         };
-        // A recheck compares committed rows, and those of a bulk load are not among them.
-        let is_deferred = may_defer
-            && self.locking.snapshot.is_some()
-            && clause.is_some_and(|(_, locks)| can_recheck(locks) && self.are_shared(locks, &env));
+        let is_deferred = deferral.is_some();
         *self.candidates.lock() = clause
             .map(|(input, locks)| Box::new(Candidates::new(input, locks, is_deferred, self.memory.hold())));
         self.note_demand(plan, Demand::All);
-        let rows = self.buffered(self.rows(plan, env.clone()), &env).await?;
+        let with_partners = match (plan, deferral) {
+            (Plan::Project(input, _), Some(deferral)) if deferral.partners > 0 => &**input,
+            _ => plan,
+        };
+        let rows = self.rows(with_partners, env.clone()).map_ok(move |mut batch| {
+            if let Some((noted, deferral)) = self.candidates.lock().as_mut().zip(deferral) {
+                noted.keep(&mut batch, deferral);
+            }
+            batch
+        });
+        let rows = self.buffered(rows.boxed(), &env).await?;
         let candidates = self.candidates.lock().take();
         if is_deferred && candidates.as_ref().is_some_and(|noted| noted.is_cut) {
             drop((rows, candidates));
-            return Box::pin(self.nested().open_candidates(plan, false, env)).await;
+            return Box::pin(self.nested().open_candidates(plan, None, env)).await;
         }
         Ok((rows, candidates))
+    }
+
+    /// Whether a locking clause leaves its locks to a reader that takes so many rows at once.
+    async fn defers(
+        &self,
+        (input, locks): (&Plan, &[RowLock]),
+        first: usize,
+        env: &Arc<Env>,
+    ) -> SqlResult<bool> {
+        // Only READ COMMITTED can move to the snapshot of a recheck, which must find a row that has
+        // a new primary key. SKIP LOCKED needs none.
+        let can_recheck = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn)
+            || locks.iter().all(|lock| lock.wait == LockWait::Skip);
+        // A recheck compares committed rows, and those of a bulk load are not among them.
+        if !can_recheck || self.locking.snapshot.is_none() || !self.are_shared(locks, env) {
+            return Ok(false);
+        }
+        Ok(match input {
+            // If the reader takes all rows, the clause itself finds the free ones more cheaply. And
+            // the other levels rely on replays, which a skipped row of a cursor rules out.
+            Plan::Limit(_, limit) => {
+                let first = u64::try_from(first).unwrap_or(u64::MAX);
+                self.locking.is_read_committed && self.limit_count(limit, env).await? > first
+            }
+            _ => true,
+        })
     }
 
     /// The operator of a locking clause.

@@ -1,36 +1,46 @@
 //! Locks the rows of a cursor or portal when they are fetched, as PostgreSQL does.
 //!
 //! The query has computed its [`Candidates`] in the snapshot of its beginning. A fetch *claims* the
-//! next ones: it locks them, like a statement that restarts if it is outdated, and then checks
-//! each.
+//! next ones: it locks their rows, like a statement that restarts if it is outdated, and then
+//! checks each.
 //!
-//! | since the beginning, the row was | the fetch |
+//! | since the beginning, a locked row was | the fetch |
 //! |---|---|
 //! | not written | returns it |
 //! | written by its own transaction, or deleted | skips it |
-//! | updated by another one | runs the query again for that row alone |
+//! | updated by another one | *rechecks* it: evaluates the query for its newest version |
 //! | given a new primary key by another one | follows its pointers, locks it there, and does the same |
-//! | updated, if `SKIP LOCKED` depends on other rows | skips it |
+//! | moved to another partition by another one | fails, or skips it under `SKIP LOCKED` |
+//! | updated, if a query with `SKIP LOCKED` cannot run twice | skips it |
 //!
-//! A claim changes nothing here, so undoing a fetch only takes its position back.
+//! A claim depends on no later one, so undoing a fetch only takes its position back.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `deferrable` | which queries can wait with their locks, and what their rechecks evaluate |
+//! | `origin` | the query as it began: what has changed since, and the rechecks |
+//! | `refill` | further candidates for a LIMIT, in the place of skipped ones |
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, Weak};
+mod deferrable;
+mod origin;
+mod refill;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use futures::TryStreamExt;
 use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
-use meridian_sql_ir::catalog::keys::{Move, prefix_end};
-use meridian_sql_ir::catalog::{Column, Table};
-use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
-use meridian_sql_ir::logical::{LockWait, Plan, Query};
-use meridian_sql_ir::store::{Transaction, Validation};
+use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
-use meridian_sql_types::{Oid, SqlResult};
 
+pub(super) use self::deferrable::Deferrable;
+use self::origin::{Fate, Origin};
+use self::refill::Refill;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
 use super::frame::Frame;
@@ -39,26 +49,19 @@ use super::transaction::no_transaction;
 
 /// The rows of a locking query that is read in parts. They are numbered from 0.
 pub(crate) struct LockedRows {
-    candidates: Box<Candidates>,
+    candidates: Arc<Candidates>,
     workspace: Weak<Workspace>,
     /// The first epoch of the transaction's later writes.
     epoch: u64,
     /// `None`: the query has locked all its rows.
-    recheck: Option<Recheck>,
+    origin: Option<Origin>,
+    /// Present if it has left its locks to the fetches, and has a LIMIT.
+    refill: Option<Refill>,
     pub(super) prepared: Arc<Prepared>,
 }
 
-/// A query as it began.
-struct Recheck {
-    query: Arc<Query>,
-    env: Arc<Env>,
-    search_path: Arc<[Oid]>,
-    snapshot: u64,
-    /// See [`Candidates::can_follow`].
-    can_follow: bool,
-    /// Reads that snapshot, once the transaction has left it.
-    reader: OnceLock<Arc<Workspace>>,
-}
+/// New results, by the numbers of their rows. `None`: the row is skipped.
+type Changed = BTreeMap<usize, Option<Row>>;
 
 /// The candidates that do not stay as they are.
 #[derive(Default)]
@@ -85,110 +88,44 @@ impl Changes {
     }
 }
 
-/// The locking clause at the top of a query.
-fn clause_of(plan: &mut Plan) -> Option<&mut Plan> {
-    match plan {
-        Plan::Project(input, _) => clause_of(input),
-        Plan::Lock(..) => Some(plan),
-        _ => None,
-    }
-}
-
-/// The table of a plan that only filters, sorts and extends its rows.
-fn table_of(mut plan: &mut Plan) -> Option<&mut Arc<Table>> {
-    loop {
-        plan = match plan {
-            Plan::Project(input, _)
-            | Plan::Filter(input, _)
-            | Plan::Sort(input, _)
-            | Plan::Barrier(input) => input,
-            Plan::Scan(table, _) => return Some(table),
-            _ => return None,
-        };
-    }
-}
-
-/// A copy of a query for its rechecks, if its locking clause can be deferred.
-pub(super) fn query_to_recheck(query: &mut Query) -> Option<Arc<Query>> {
-    (can_recheck(&mut query.plan) || can_skip_changes(&query.plan)).then(|| Arc::new(query.clone()))
-}
-
-/// Whether each result depends on its locked row alone, since a recheck would see later writes to
-/// any other. And a row that is never locked must have no effects.
-fn can_recheck(plan: &mut Plan) -> bool {
-    let mut is_pure = true;
-    plan.visit(&mut |operator| {
-        operator.exprs(&mut |expr| is_pure &= !expr.can_wait() && !is_volatile(expr));
-    });
-    match clause_of(plan) {
-        Some(Plan::Lock(input, _)) => is_pure && table_of(input).is_some(),
-        _ => false,
-    }
-}
-
-/// Whether a query takes from a queue with SKIP LOCKED. It needs no recheck, because it may leave a
-/// changed row to the next query, like a busy one.
-fn can_skip_changes(mut plan: &Plan) -> bool {
-    let mut may_write = false;
-    plan.visit(&mut |operator| may_write |= matches!(operator, Plan::Modify(_)));
-    plan.visit_exprs(&mut |node| {
-        may_write |= matches!(node.kind, Kind::Routine { .. }) && node.is_volatile_node();
-    });
-    loop {
-        plan = match plan {
-            Plan::Project(input, columns) if !columns.iter().any(|(_, expr)| is_volatile(expr)) => input,
-            Plan::With(_, input) => input,
-            Plan::Lock(input, locks) if !may_write && !matches!(**input, Plan::Limit(..)) => {
-                return locks.iter().all(|lock| lock.wait == LockWait::Skip);
-            }
-            _ => return false,
-        };
-    }
-}
-
-fn is_volatile(expr: &Expr) -> bool {
-    expr.any(&mut |node| node.is_volatile_node())
-}
-
 impl LockedRows {
-    /// Computes the rows of a query. Unless it is `may_defer`, that also locks them all.
+    /// Computes the rows of a query. `first`: how many of them its reader takes at once. Without
+    /// that, it locks them all.
     pub(super) async fn open(
         frame: &Frame,
         planned: &StatementPlan,
         workspace: &Arc<Workspace>,
-        may_defer: bool,
+        first: Option<usize>,
     ) -> SqlResult<(Rows<'static>, Option<Arc<Self>>)> {
-        let query = planned.properties.recheck.clone().filter(|_| may_defer);
+        let query = planned.properties.deferrable.as_ref();
+        let query = query.filter(|query| !(query.may_miss_loads() && workspace.has_loads()));
+        let deferral = query.zip(first).map(|(query, first)| query.deferral(first));
         let env = frame.enter(planned).await?;
-        let opening = frame
-            .run
-            .open_candidates(&planned.plan, query.is_some(), env.clone());
+        let opening = frame.run.open_candidates(&planned.plan, deferral, env.clone());
         let (rows, candidates) = opening.await?;
-        let locked = candidates.map(|candidates| Self {
-            recheck: query.filter(|_| candidates.is_deferred()).map(|query| Recheck {
-                query,
-                env,
-                search_path: frame.search_path.clone(),
-                snapshot: frame.run.locking.since,
-                can_follow: candidates.can_follow(&frame.run),
-                reader: OnceLock::new(),
-            }),
-            candidates,
-            workspace: Arc::downgrade(workspace),
-            epoch: workspace.begin_epoch(),
-            prepared: frame.prepared.clone(),
+        let locked = candidates.map(Arc::<Candidates>::from).map(|candidates| {
+            let query = query.filter(|_| candidates.is_deferred());
+            let is_limited = query.is_some_and(|query| query.is_limited());
+            Self {
+                origin: query.map(|query| Origin::new(query.clone(), frame, env, workspace)),
+                refill: is_limited.then(|| Refill::new(candidates.clone())),
+                candidates,
+                workspace: Arc::downgrade(workspace),
+                epoch: workspace.begin_epoch(),
+                prepared: frame.prepared.clone(),
+            }
         });
         Ok((rows, locked.map(Arc::new)))
     }
 
     /// Whether the query has left its locks to the fetches.
     pub(super) fn is_deferred(&self) -> bool {
-        self.recheck.is_some()
+        self.origin.is_some()
     }
 
     /// Whether a claim may find that it needs a newer snapshot.
     pub(super) fn may_restart(&self) -> bool {
-        self.is_deferred() && !self.candidates.skips()
+        self.is_deferred() && !self.candidates.always_skips()
     }
 
     /// Whether a claim in this transaction takes locks.
@@ -201,236 +138,163 @@ impl LockedRows {
         std::ptr::eq(self.workspace.as_ptr(), Arc::as_ptr(workspace))
     }
 
-    /// For a client's cursor that has just been opened.
-    pub(super) async fn lock_tables(&self, frame: &Frame) -> SqlResult<()> {
-        match self.recheck {
-            Some(_) => self.candidates.lock_tables(&frame.run, &frame.env).await,
-            None => Ok(()),
+    /// For a query that has just been opened, and whose first rows are about to be locked. Locks
+    /// its tables and partitions, unless the locks on those rows come with all of these.
+    pub(super) async fn lock_tables(&self, frame: &Frame, first: usize) -> SqlResult<()> {
+        let may_lack = first == 0 || self.candidates.has_partitions() && first < self.candidates.keys().len();
+        match self.is_deferred() && may_lack {
+            true => self.candidates.lock_tables(&frame.run, &frame.env).await,
+            false => Ok(()),
         }
     }
 
-    /// For a routine's cursor that has passed so many candidates, or has just been opened. Its
-    /// fetches are not worth a round trip each, so it locks as many rows ahead as it has passed.
+    /// For a routine's cursor that has passed so many rows, or has just been opened. Its fetches
+    /// are not worth a round trip each, so it locks as many rows ahead as it has passed.
     pub(super) async fn lock_ahead(&self, frame: &Frame, passed: usize) -> SqlResult<()> {
-        if !self.candidates.always_waits() {
-            return self.lock_tables(frame).await;
+        let ahead = usize::from(self.candidates.always_waits()) * passed.max(1);
+        if passed == 0 {
+            self.lock_tables(frame, ahead).await?;
         }
-        if self.is_deferred() && (passed == 0 || passed.is_power_of_two()) {
-            let ahead = passed.max(1);
-            self.candidates
-                .lock(&frame.run, passed, ahead, &frame.env)
-                .await?;
+        if self.is_deferred() && ahead > 0 && (passed == 0 || passed.is_power_of_two()) {
+            let ahead = ahead.min(self.candidates.keys().len().saturating_sub(passed));
+            let (candidates, next) = match &self.refill {
+                Some(refill) => refill.after(passed),
+                None => (self.candidates.clone(), passed),
+            };
+            candidates.lock(&frame.run, next, ahead, &frame.env).await?;
         }
         Ok(())
     }
 
-    /// Claims candidates from the number `next` on, until `wanted` remain. The result is void if
-    /// the frame's statement is outdated afterwards.
+    /// Claims rows from the number `next` on, until `wanted` remain. The result is void if the
+    /// frame's statement is outdated afterwards.
     pub(super) async fn claim(
         &self,
         frame: &Frame,
         workspace: &Arc<Workspace>,
-        (mut next, mut wanted): (usize, usize),
+        part: (usize, usize),
     ) -> SqlResult<Changes> {
-        if !self.belongs_to(workspace) {
-            return Ok(Changes::default());
+        let mut claim = Claim {
+            locked: self,
+            frame,
+            workspace,
+            held: frame.run.memory.hold(),
+        };
+        let rows = match self.refill.as_ref().zip(self.origin.as_ref()) {
+            Some((refill, origin)) => Box::pin(refill.claim(&mut claim, origin, part)).await?,
+            None => claim.among(&self.candidates, part).await?.0,
+        };
+        Ok(Changes {
+            rows,
+            _held: Some(claim.held),
+        })
+    }
+}
+
+/// One attempt of a fetch.
+struct Claim<'a> {
+    locked: &'a LockedRows,
+    frame: &'a Frame,
+    workspace: &'a Arc<Workspace>,
+    /// Counts the new results.
+    held: Held,
+}
+
+impl Claim<'_> {
+    /// Whether the query's transaction has ended. Its remaining candidates then stay as they are.
+    fn is_late(&self) -> bool {
+        !self.locked.belongs_to(self.workspace)
+    }
+
+    /// Claims candidates from the number `next` on, until `wanted` remain. Also returns the number
+    /// of the one after them.
+    async fn among(
+        &mut self,
+        candidates: &Candidates,
+        (mut next, mut wanted): (usize, usize),
+    ) -> SqlResult<(Changed, usize)> {
+        let (frame, count, mut rows) = (self.frame, candidates.keys().len(), Changed::new());
+        if self.is_late() {
+            return Ok((rows, next.saturating_add(wanted).min(count)));
         }
-        let (mut rows, mut held) = (BTreeMap::new(), frame.run.memory.hold());
-        let count = self.candidates.keys().len();
         while wanted > 0 && next < count {
-            let taken = self.candidates.lock(&frame.run, next, wanted, &frame.env).await?;
+            let taken = candidates.lock(&frame.run, next, wanted, &frame.env).await?;
             let end = (taken.last().filter(|_| taken.len() == wanted)).map_or(count, |last| last + 1);
             let busy = (next..end).filter(|number| taken.binary_search(number).is_err());
             rows.extend(busy.map(|number| (number, None)));
             for numbers in taken.chunks(BATCH) {
-                let changed = self.check(frame, workspace, numbers, &mut held).await?;
+                let changed = self.check(candidates, numbers).await?;
                 wanted -= numbers.len() - changed.values().filter(|row| row.is_none()).count();
                 rows.extend(changed);
             }
             next = end;
         }
-        Ok(Changes {
-            rows,
-            _held: Some(held),
-        })
+        Ok((rows, next))
     }
 
     /// Finds what has become of candidates that are locked.
-    async fn check(
-        &self,
-        frame: &Frame,
-        workspace: &Arc<Workspace>,
-        numbers: &[usize],
-        held: &mut Held,
-    ) -> SqlResult<BTreeMap<usize, Option<Row>>> {
-        let stored = |number: usize| self.candidates.stored_keys(number).map(move |key| (number, key));
+    async fn check(&mut self, candidates: &Candidates, numbers: &[usize]) -> SqlResult<Changed> {
+        let (locked, frame, workspace) = (self.locked, self.frame, self.workspace);
+        let stored = |number: usize| candidates.stored_keys(number).map(move |key| (number, key));
         let (owners, old): (Vec<usize>, Vec<Bytes>) = numbers.iter().copied().flat_map(stored).unzip();
-        let recheck = match &self.recheck {
-            Some(recheck) if recheck.may_differ(workspace, &old).await? => Some(recheck),
+        let origin = match &locked.origin {
+            Some(origin) if origin.may_differ(workspace, &old).await? => Some(origin),
             _ => None,
         };
-        let is_gone = |number: &&usize| self.candidates.has_lost_partition(**number, &frame.env.catalog);
-        let gone = numbers.iter().filter(is_gone).map(|number| (*number, None));
-        let (mut keys, mut changes) = (old.clone(), BTreeMap::from_iter(gone));
-        if let Some(recheck) = recheck.filter(|recheck| recheck.can_follow)
-            && (recheck.has_writes(workspace, &old, |key| Move::range(key, 0))).await?
+        let (mut keys, mut changes) = (old.clone(), Changed::new());
+        let mut lost = numbers.to_vec();
+        lost.retain(|number| candidates.has_lost_partition(*number, &frame.env.catalog));
+        if let Some(origin) = origin
+            && origin.may_have_moved(workspace, &old).await?
         {
             for (number, key) in owners.iter().zip(&mut keys) {
-                if !Box::pin(recheck.follow(workspace, key)).await? {
-                    changes.insert(*number, None);
+                match Box::pin(origin.follow(workspace, key)).await? {
+                    Fate::Found => {}
+                    Fate::Replaced => _ = changes.insert(*number, None),
+                    Fate::InOtherPartition => lost.push(*number),
                 }
             }
         }
+        if !lost.is_empty() && !candidates.skips() {
+            let cause = "A row to be locked is no longer in the partition in which the query has read it.";
+            return Err(Refusal::Outdated.error().detail(cause));
+        }
         let written = owners
             .iter()
-            .zip(workspace.written_from(&keys, self.epoch).await?);
-        changes.extend(written.filter_map(|(number, is_written)| is_written.then_some((*number, None))));
-        let Some(recheck) = recheck else {
+            .zip(workspace.written_from(&keys, locked.epoch).await?);
+        let written = written.filter_map(|(number, is_written)| is_written.then_some(*number));
+        changes.extend(written.chain(lost).map(|number| (number, None)));
+        let Some(origin) = origin else {
             return Ok(changes);
         };
-        let reader = recheck.reader(workspace).await?;
+        let reader = origin.reader(workspace).await?;
         let before = reader.committed().get(old.clone(), false).await?;
         let now = workspace.committed().get(keys.clone(), false).await?;
-        for (at, (number, now)) in owners.into_iter().zip(now).enumerate() {
-            if before.get(at) == Some(&now) || changes.contains_key(&number) {
+        let tables = old.len() / numbers.len();
+        for (position, number) in numbers.iter().copied().enumerate() {
+            let own = position * tables..(position + 1) * tables;
+            if before[own.clone()] == now[own.clone()] || changes.contains_key(&number) {
                 continue;
             }
-            let key = match keys.get(at).cloned().zip(now) {
-                Some(_) if keys.get(at) == old.get(at) => self.candidates.keys().get(number).cloned(),
-                Some(moved) => Box::pin(self.candidates.lock_moved(&frame.run, moved, &frame.env)).await?,
-                None => None,
+            let is_deleted = own.clone().any(|at| now[at].is_none() && before[at].is_some());
+            let moved =
+                |at: usize| Some((keys[at].clone(), now[at].clone()?)).filter(|_| keys[at] != old[at]);
+            let moved: Vec<_> = own.map(moved).collect();
+            let key = match is_deleted {
+                true => None,
+                false => Box::pin(candidates.lock_moved(&frame.run, number, moved, &frame.env)).await?,
             };
             let row = match key {
-                Some(key) => Box::pin(recheck.row(frame, &key)).await?,
+                Some(key) => {
+                    Box::pin(origin.recheck(frame, workspace, &key, candidates.partners(number))).await?
+                }
                 None => None,
             };
-            held.add_rows(row.as_slice())?;
+            self.held.add_rows(row.as_slice())?;
             changes.insert(number, row);
         }
         Ok(changes)
     }
-}
-
-/// The range of one row or pointer.
-fn range_of(key: &Bytes) -> (Bytes, Bytes) {
-    (key.clone(), prefix_end(key))
-}
-
-impl Recheck {
-    /// A transaction with the snapshot of the query.
-    async fn reader(&self, workspace: &Workspace) -> SqlResult<&Arc<Workspace>> {
-        if let Some(reader) = self.reader.get() {
-            return Ok(reader);
-        }
-        let reader = workspace.begin_reader(self.snapshot).await?;
-        Ok(self.reader.get_or_init(|| reader))
-    }
-
-    /// Whether others may have written one of these rows since the query began. Their values do not
-    /// tell, since a row that has moved may have left its key to an equal one.
-    async fn may_differ(&self, workspace: &Workspace, keys: &[Bytes]) -> SqlResult<bool> {
-        Ok(Some(self.snapshot) != workspace.snapshot()
-            && (!self.can_follow || self.has_writes(workspace, keys, range_of).await?))
-    }
-
-    /// Whether [`Self::first_write`] finds anything in the ranges of these rows.
-    async fn has_writes(
-        &self,
-        workspace: &Workspace,
-        keys: &[Bytes],
-        range: fn(&Bytes) -> (Bytes, Bytes),
-    ) -> SqlResult<bool> {
-        let ranges = Vec::from_iter(keys.iter().map(range).collect::<BTreeSet<_>>());
-        Ok(self.first_write(workspace, ranges).await?.is_some())
-    }
-
-    /// The first key of ascending ranges that others have written since the query began, or in a
-    /// layer that was not folded by then.
-    async fn first_write(
-        &self,
-        workspace: &Workspace,
-        ranges: Vec<(Bytes, Bytes)>,
-    ) -> SqlResult<Option<Bytes>> {
-        let layered = workspace.first_in_layer(&ranges).await?;
-        let stored = workspace.first_change(self.snapshot, Vec::new(), ranges).await?;
-        Ok(layered.into_iter().chain(stored.map(|(key, _)| key)).min())
-    }
-
-    /// Changes the key of a candidate into its last one. `false`: another row has that by now.
-    async fn follow(&self, workspace: &Workspace, key: &mut Bytes) -> SqlResult<bool> {
-        let mut range = Move::range(key, 0);
-        while let Some(pointer) = self.first_write(workspace, vec![range.clone()]).await? {
-            let reader = self.reader(workspace).await?;
-            if reader.first_in_layer(&[range_of(&pointer)]).await?.is_some() {
-                // The query has seen this move.
-                range.0 = prefix_end(&pointer);
-                continue;
-            }
-            match Move::read(key, &pointer) {
-                Some(Move::To(new, step)) => (range, *key) = (Move::range(&new, step + 1), new),
-                Some(Move::Replaced) => return Ok(false),
-                None => {
-                    let cause = "Another transaction has changed a primary key that is too long to follow.";
-                    return Err(Refusal::Outdated.error().detail(cause));
-                }
-            }
-        }
-        Ok(true)
-    }
-
-    /// What the query now returns for the row with this primary key.
-    async fn row(&self, fetching: &Frame, key: &Row) -> SqlResult<Option<Row>> {
-        let mut query = Query::clone(&self.query);
-        if !can_recheck(&mut query.plan) {
-            return Ok(None);
-        }
-        // The row may name what is newer than the query, such as a label of an enum.
-        let env = Env {
-            catalog: fetching.env.catalog.clone(),
-            ..Env::clone(&self.env)
-        };
-        let frame = Frame {
-            run: Arc::new(fetching.run.nested()),
-            env: Arc::new(env),
-            search_path: self.search_path.clone(),
-            ..fetching.clone()
-        };
-        let (plan, _) = frame.optimize(Self::for_key(query, key, &frame)?)?;
-        let rows: Vec<Row> = frame.run.rows(&plan, frame.env.clone()).try_concat().await?;
-        Ok(rows.into_iter().next())
-    }
-
-    /// The query with a filter for these keys in place of its locking clause.
-    fn for_key(mut query: Query, key: &Row, frame: &Frame) -> SqlResult<Query> {
-        if let Some(clause) = clause_of(&mut query.plan)
-            && let Plan::Lock(mut input, locks) = clause.take()
-            && let Some(table) = table_of(&mut input)
-        {
-            // Others may have rebuilt an index, and a portal stops no change of its transaction.
-            let now = frame.env.catalog.table(table.oid);
-            let cause = "The table of the query has been altered since its first row.";
-            let now = now.map(|now| match table.xmin_position() {
-                Some(_) => now.with_xmin(),
-                None => now.clone(),
-            });
-            let now = now.filter(|now| is_stored_alike(table, now));
-            *table = Arc::new(now.ok_or_else(|| Refusal::Outdated.error().detail(cause))?);
-            let mut binder = frame.binder("");
-            let columns = locks.into_iter().flat_map(|lock| lock.key);
-            let conditions = columns.zip(key).map(|(column, value)| {
-                let value = Expr::constant(value.clone(), column.ty);
-                binder.operator("=", Some(column), value)
-            });
-            *clause = input.filter(Expr::all(conditions.collect::<SqlResult<_>>()?));
-        }
-        Ok(query)
-    }
-}
-
-/// Whether two definitions of a table have the same rows and columns.
-fn is_stored_alike(one: &Table, other: &Table) -> bool {
-    let shape = |column: &Column| (column.id, column.ty);
-    one.storage == other.storage && one.columns.iter().map(shape).eq(other.columns.iter().map(shape))
 }
 
 impl EngineSession {

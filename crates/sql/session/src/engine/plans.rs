@@ -38,7 +38,7 @@ pub(super) use self::shared::SharedTemplates;
 use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::inlining::inline_functions;
-use super::locked_rows::query_to_recheck;
+use super::locked_rows::Deferrable;
 use super::routines::can_commit;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
@@ -103,8 +103,8 @@ pub(super) struct Properties {
     /// Its name if it changes or locks rows of a table that is not temporary.
     pub(super) permanent_write: Option<&'static str>,
     pub(super) cursor: Option<CursorPlan>,
-    /// Its query, if a cursor or portal can lock its rows when they are fetched.
-    pub(super) recheck: Option<Arc<logical::Query>>,
+    /// Present if a cursor or portal can lock its rows when they are fetched.
+    pub(super) deferrable: Option<Arc<Deferrable>>,
     pub(super) shown: Shown,
     /// Whether it reads or writes a table, or calls a routine of a user.
     pub(super) uses_user_objects: bool,
@@ -228,7 +228,7 @@ impl Properties {
             may_fetch,
             permanent_write,
             cursor: None,
-            recheck: None,
+            deferrable: None,
             shown: Shown::Nothing,
             uses_user_objects,
             implied_reads,
@@ -291,8 +291,8 @@ impl Bound {
             });
         }
         if properties.locks && matches!(to, Destination::Client | Destination::RoutineCursor) {
-            properties.recheck = query_to_recheck(&mut query);
-            properties.bytes *= 1 + usize::from(properties.recheck.is_some());
+            properties.deferrable = Deferrable::of(&mut query).map(Arc::new);
+            properties.bytes *= 1 + properties.deferrable.as_deref().map_or(0, Deferrable::copies);
         }
         Ok(Self {
             query,
@@ -364,6 +364,9 @@ impl Frame {
             && !properties.writes
         {
             plan.return_undecoded(&columns);
+        }
+        if let Some(deferrable) = &properties.deferrable {
+            plan = deferrable.without_partners(plan);
         }
         Ok(StatementPlan {
             plan: Arc::new(plan),

@@ -404,13 +404,11 @@ impl EngineSession {
         first: usize,
     ) -> SqlResult<(Rows<'static>, Option<Box<Parts>>)> {
         let workspace = &self.open.as_ref().ok_or_else(no_transaction)?.workspace;
-        let (rows, locked) = LockedRows::open(frame, plan, workspace, true).await?;
+        let (rows, locked) = LockedRows::open(frame, plan, workspace, Some(first)).await?;
         let Some(locked) = locked else {
             return Ok((rows, None));
         };
-        if first == 0 {
-            locked.lock_tables(frame).await?;
-        }
+        locked.lock_tables(frame, first).await?;
         let changes = locked.claim(frame, workspace, (0, first)).await?;
         let mut parts = Box::new(Parts::new(locked));
         parts.add(first, changes);

@@ -20,7 +20,7 @@ use super::hidden::Empty;
 use super::writes::read_only;
 use crate::Span;
 use crate::block::Version;
-use crate::buffer::{Mark, Reading};
+use crate::buffer::{Buffer, Mark, Reading};
 use crate::checks::References;
 use crate::load::Chunks;
 use crate::merge::Source;
@@ -35,6 +35,9 @@ pub(super) enum Sight {
     Before(Arc<Mark>),
     Committed,
 }
+
+/// The writes that a transaction had made at one time. They stay readable while this exists.
+pub struct Moment(Arc<Mark>);
 
 /// A read-only view of a transaction.
 pub(super) struct View {
@@ -99,6 +102,11 @@ impl ProgramPages for CheckedRows {
 }
 
 impl Workspace {
+    /// The buffer with the writes that a read sees. A [`Moment`] may be another transaction's.
+    fn buffer_for<'a>(&'a self, sight: &'a Sight) -> &'a Arc<Buffer> {
+        sight.mark().map_or(&self.buffer, |mark| &mark.buffer)
+    }
+
     /// Whether a read joins the read set.
     fn is_checked(&self, for_update: bool) -> SqlResult<bool> {
         match self.begin.read_only {
@@ -169,7 +177,7 @@ impl Workspace {
         let own = match sight {
             Sight::Committed => self.hide_chunks(&keys),
             _ => {
-                self.buffer
+                self.buffer_for(sight)
                     .get(&keys, sight.mark().map(Arc::as_ref), false)
                     .await?
             }
@@ -249,7 +257,7 @@ impl Workspace {
     async fn sources(&self, sight: &Sight, span: &Span) -> SqlResult<Sources> {
         let mut reading = match sight {
             Sight::Committed => Reading::default(),
-            _ => self.buffer.reading(span, sight.mark()),
+            _ => self.buffer_for(sight).reading(span, sight.mark()),
         };
         let (snapshot, is_load, is_hidden) = {
             let state = self.state();
@@ -364,9 +372,25 @@ impl Workspace {
         }
     }
 
-    pub(super) fn freeze(&self) -> Option<View> {
+    /// Its writes so far. The open loads buffer their later ones.
+    pub fn moment(&self) -> Moment {
         let mark = Arc::new(self.buffer.mark());
         self.state().last_frozen = mark.epoch;
-        Some(View::new(self.this.upgrade()?, Sight::Before(mark)))
+        Moment(mark)
+    }
+
+    /// A view of these writes over its own snapshot. If it is a [reader](Self::begin_reader) for
+    /// their transaction, it lacks that one's [bulk loads](Self::has_loads).
+    pub fn view_at(self: &Arc<Self>, moment: &Moment) -> Arc<dyn Transaction> {
+        Arc::new(View::new(self.clone(), Sight::Before(moment.0.clone())))
+    }
+
+    /// Whether it has begun a bulk load, whose rows are neither in its buffer nor in its snapshots.
+    pub fn has_loads(&self) -> bool {
+        !self.state().loads.is_empty()
+    }
+
+    pub(super) fn freeze(&self) -> Option<View> {
+        Some(View::new(self.this.upgrade()?, Sight::Before(self.moment().0)))
     }
 }

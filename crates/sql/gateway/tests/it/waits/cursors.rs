@@ -590,3 +590,264 @@ async fn a_conflict_on_a_pointer_is_not_blamed_on_a_table_lock() {
     let detail = error.as_db_error().unwrap().detail().unwrap();
     assert!(detail.starts_with("Another transaction has changed"), "{detail}");
 }
+
+/// Each row of `t` has a child with the same id, and the last one a second.
+const CHILDREN: &str = "INSERT INTO child VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, 4)";
+
+#[tokio::test]
+async fn a_fetch_locks_and_rechecks_one_row_whatever_the_query() {
+    let mut sessions = Sessions::read_committed().await;
+    let setup = format!(
+        "a: {CHILDREN}; CREATE VIEW v AS SELECT t.id, n FROM t JOIN child c ON c.id = t.id
+        a: CREATE VIEW hiding WITH (security_barrier) AS SELECT * FROM t WHERE n > 0 AND id IN (SELECT id FROM child)"
+    );
+    sessions.run(&setup).await;
+    for query in [
+        "SELECT n FROM t WHERE n > 0 ORDER BY id LIMIT 3 FOR UPDATE",
+        "SELECT n FROM t WHERE n > 0 ORDER BY id + 1 OFFSET 0 FOR UPDATE",
+        "SELECT n FROM t JOIN child USING (id) WHERE n > 0 ORDER BY id FOR UPDATE",
+        "SELECT n FROM child JOIN t USING (id) WHERE n > parent ORDER BY id LIMIT 3 FOR UPDATE OF t",
+        "SELECT n FROM t LEFT JOIN child c ON c.id = n WHERE n > 0 ORDER BY t.id FOR UPDATE OF t",
+        "SELECT n FROM child c RIGHT JOIN t ON c.id = n WHERE n > 0 ORDER BY t.id FOR UPDATE OF t",
+        "SELECT n FROM t, generate_series(1, 9) i WHERE id = i AND n > i ORDER BY id FOR UPDATE OF t",
+        "SELECT n FROM t JOIN (SELECT parent, count(*) FROM child GROUP BY 1) s ON parent = id AND n > count \
+            ORDER BY id FOR UPDATE OF t",
+        "SELECT n FROM t, LATERAL (SELECT FROM child c WHERE c.id = t.id AND c.id < n) s ORDER BY id FOR UPDATE OF t",
+        "SELECT n FROM t WHERE EXISTS (SELECT FROM child c WHERE c.id = t.id AND c.id < n) ORDER BY id FOR UPDATE",
+        "SELECT (SELECT n FROM child WHERE id = 1) FROM t WHERE n > (SELECT min(id) FROM child) ORDER BY id FOR UPDATE",
+        "WITH c AS MATERIALIZED (TABLE child) SELECT n FROM t JOIN c USING (id) \
+            WHERE n > (SELECT count(*) FROM c) ORDER BY id FOR UPDATE OF t",
+        "SELECT n FROM (SELECT * FROM t WHERE n > 0 ORDER BY id FOR UPDATE) s",
+        "SELECT n FROM v WHERE n > 0 ORDER BY id FOR UPDATE",
+    ] {
+        let script = format!(
+            "
+            a: UPDATE t SET n = 10 * id
+            a: BEGIN; DECLARE k CURSOR FOR {query}
+            c: {FREE} => 1 2 3 4
+            a: FETCH k => 10
+            c: {FREE} => 2 3 4
+            b: BEGIN; UPDATE t SET n = 300 * (id - 2) WHERE id IN (2, 3)
+            a: FETCH k => waits
+            b: COMMIT
+            a resumes => 300
+            c: {FREE} => 4
+            a: FETCH ALL k => 40
+            a: COMMIT"
+        );
+        sessions.run(&script).await;
+    }
+    let hidden = "
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM hiding, (VALUES (1)) one WHERE id > 2 AND 600 / n > 0 FOR UPDATE OF hiding
+        b: UPDATE t SET n = 0 WHERE id = 3
+        a: FETCH ALL k => 4";
+    sessions.run(hidden).await;
+}
+
+#[tokio::test]
+async fn a_recheck_keeps_the_rows_of_unlocked_tables() {
+    let script = format!(
+        "
+        a: {CHILDREN}
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n, c.id, coalesce(one, 0) FROM t \
+            LEFT JOIN (SELECT *, 1 AS one FROM child WHERE id > 1) c ON parent = u ORDER BY t.id, c.id FOR UPDATE OF t
+        b: UPDATE t SET n = n + 1; UPDATE t SET u = 9 WHERE id = 2; UPDATE t SET u = 2 WHERE id = 1
+        b: DELETE FROM child WHERE id = 3; UPDATE child SET id = 6 WHERE id = 5
+        a: FETCH 3 k => 11|NULL|0 21|NULL|0 31|3|1
+        c: SELECT count(*) FROM (SELECT FROM child FOR UPDATE NOWAIT) free => 4
+        a: FETCH ALL k => 41|4|1 41|5|1"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_recheck_takes_the_newest_row_of_each_locked_table() {
+    let script = format!(
+        "
+        a: {CHILDREN}; ALTER TABLE child DROP CONSTRAINT child_parent_fkey; INSERT INTO child VALUES (6, 4)
+        a: BEGIN; DECLARE k CURSOR FOR SELECT c.id, n FROM child c JOIN t ON parent = u ORDER BY c.id \
+            FOR UPDATE OF c FOR SHARE OF t
+        a: FETCH k => 1|10
+        c: SELECT id FROM child ORDER BY id FOR UPDATE SKIP LOCKED => 2 3 4 5 6
+        b: UPDATE child SET parent = 1 WHERE id = 2; DELETE FROM child WHERE id = 5
+        b: BEGIN; UPDATE child SET id = 13, parent = 7 WHERE id = 3; UPDATE t SET id = 8, n = 31, u = 7 WHERE id = 3
+        a: FETCH k => waits
+        b: COMMIT
+        a resumes => 13|31
+        c: SELECT FROM t WHERE id = 8 FOR UPDATE NOWAIT => error 55P03
+        c: SELECT id FROM t WHERE id = 8 FOR SHARE NOWAIT => 8
+        a: DELETE FROM child WHERE CURRENT OF k RETURNING id => 13
+        b: UPDATE t SET n = 41 WHERE id = 4
+        a: FETCH ALL k => 4|41 6|41"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_subquery_of_a_recheck_sees_what_the_query_has_seen() {
+    read_committed(
+        "
+        a: INSERT INTO child VALUES (1), (2)
+        a: BEGIN; INSERT INTO child VALUES (4)
+        a: DECLARE k CURSOR FOR SELECT n, (SELECT sum(id) FROM child WHERE id < n), \
+            (SELECT sum(n) FROM t other WHERE other.id <= t.id) FROM t WHERE id < 3 ORDER BY id FOR UPDATE
+        a: DELETE FROM child WHERE id IN (1, 4); INSERT INTO child VALUES (8)
+        b: DELETE FROM child WHERE id = 2; INSERT INTO child VALUES (16); UPDATE t SET n = 3 WHERE id = 1
+        b: UPDATE t SET n = 100 WHERE id = 2
+        a: FETCH ALL k => 3|3|10 100|7|30",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_skipped_row_does_not_count_against_a_limit() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: INSERT INTO t SELECT i, 10 * i FROM generate_series(5, 200) i
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n FROM t WHERE n > 0 ORDER BY id OFFSET 1 LIMIT 4 FOR UPDATE
+        a: FETCH k => 20
+        b: DELETE FROM t WHERE id = 3; UPDATE t SET n = 0 WHERE id BETWEEN 5 AND 150; INSERT INTO t VALUES (0, 1)
+        a: FETCH k => 40
+        a: UPDATE t SET n = 41 WHERE CURRENT OF k RETURNING id => 4
+        a: UPDATE t SET n = 1 WHERE id = 151
+        b: UPDATE t SET n = 2 WHERE id = 152
+        a: FETCH k => 2
+        a: FETCH ALL k => 1530
+        a: FETCH k
+        c: SELECT min(id) FROM (SELECT id FROM t WHERE id > 150 FOR UPDATE SKIP LOCKED) free => 154
+        a: COMMIT
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM t WHERE id > 196 ORDER BY id LIMIT 3 FOR UPDATE
+        b: DELETE FROM t WHERE id IN (197, 199); INSERT INTO t VALUES (201, 1)
+        a: FETCH 2 k => 198 200
+        a: FETCH k
+        a: COMMIT";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_limit_takes_each_row_of_a_join_once() {
+    read_committed(
+        "
+        a: INSERT INTO child VALUES (1, 1), (2, 2), (3, 2), (4, 2), (5, 3)
+        a: CREATE FUNCTION total(k refcursor) RETURNS int LANGUAGE plpgsql AS $$ DECLARE x int; sum int := 0; \
+            BEGIN LOOP FETCH k INTO x; EXIT WHEN NOT FOUND; sum := sum + x; END LOOP; RETURN sum; END $$
+        a: BEGIN; DECLARE k CURSOR FOR SELECT 1 << c.id FROM t JOIN child c ON parent = t.id AND n > 0 \
+            ORDER BY t.id LIMIT 3 FOR UPDATE OF t
+        b: UPDATE t SET n = 0 WHERE id = 1
+        b: BEGIN; UPDATE t SET n = 21 WHERE id = 2
+        a: SELECT total('k') => waits
+        b: COMMIT
+        a resumes => 28
+        c: SELECT id FROM t WHERE id = 3 FOR UPDATE NOWAIT => 3",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_queue_with_a_limit_takes_one_job_at_a_time() {
+    let script = format!(
+        "
+        a: BEGIN; DECLARE k CURSOR FOR {FREE} LIMIT 2; FETCH k => 1
+        b: BEGIN; DECLARE k CURSOR FOR {FREE} LIMIT 2; FETCH k => 2
+        a: FETCH ALL k => 3
+        c: {FREE} => 4
+        b: FETCH ALL k => 4"
+    );
+    read_committed(&script).await;
+}
+
+/// PostgreSQL refuses both.
+#[tokio::test]
+async fn a_limited_cursor_of_a_routine_goes_back_and_outlasts_a_commit() {
+    let open = OPEN.replace("FOR UPDATE", "LIMIT 3 FOR UPDATE");
+    let script = format!(
+        "
+        a: {open}; SET meridian.read_committed = on
+        a: DO $$ DECLARE k refcursor := opened('k'); x int; BEGIN UPDATE t SET u = 5 WHERE id = 1; \
+            FETCH k INTO x; ASSERT x = 20, x; COMMIT; FETCH k INTO x; ASSERT x = 30, x; END $$
+        a: BEGIN; SELECT opened('k') => k
+        b: DELETE FROM t WHERE id = 2
+        a: FETCH 2 k => 10 30
+        a: FETCH PRIOR k => 10
+        a: FETCH ALL k => 30 40"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_locking_join_computes_no_unused_column() {
+    let script = format!(
+        "
+        a: {CHILDREN}
+        a: SELECT n FROM (SELECT n, ratio + 1 FROM t JOIN (SELECT id, 1 / (id - 1) AS ratio FROM child) c USING (id) \
+            WHERE id = 1 FOR UPDATE OF t) s => 10"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_portal_with_a_join_and_a_limit_locks_the_rows_of_each_part() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(&format!("a: {CHILDREN}")).await;
+    let mut client = connect(sessions.config()).await;
+    let transaction = client.transaction().await.unwrap();
+    let query = "SELECT n + c.id FROM t JOIN child c ON parent = t.id WHERE n > $1 \
+        ORDER BY c.id LIMIT $2 FOR UPDATE OF t";
+    let portal = transaction.bind(query, &[&5, &3_i64]).await.unwrap();
+    assert_eq!(fetch(&transaction, &portal, 1).await, [11]);
+    let script = format!("b: {FREE} => 2 3 4\nb: UPDATE t SET n = 100 * (id - 2) + 5 WHERE id IN (2, 3)");
+    sessions.run(&script).await;
+    assert_eq!(fetch(&transaction, &portal, 1).await, [108]);
+    sessions.run(&format!("b: {FREE} => 4")).await;
+    assert_eq!(fetch(&transaction, &portal, 0).await, [44]);
+    let whole = transaction.query(query, &[&5, &1_i64]).await.unwrap();
+    assert_eq!(Vec::from_iter(whole.iter().map(tokio_postgres::Row::len)), [1]);
+}
+
+#[tokio::test]
+async fn a_subquery_of_a_recheck_reads_old_partitions_and_large_values() {
+    read_committed(
+        "
+        a: CREATE TABLE p (id int PRIMARY KEY, body text) PARTITION BY LIST (id)
+        a: CREATE TABLE rest PARTITION OF p DEFAULT; CREATE TABLE one PARTITION OF p FOR VALUES IN (1)
+        a: INSERT INTO p SELECT i, (SELECT string_agg(md5(j::text), '') FROM generate_series(1, 9000 * i) j) \
+            FROM generate_series(1, 2) i
+        a: BEGIN; CREATE TEMP TABLE wanted (id int); INSERT INTO wanted VALUES (1), (2)
+        a: DECLARE k CURSOR FOR SELECT (SELECT length(body) FROM p WHERE p.id = t.n - 100) \
+            FROM t JOIN wanted USING (id) WHERE id IN (TABLE wanted) ORDER BY id FOR UPDATE OF t
+        a: DELETE FROM wanted; DELETE FROM p WHERE id = 1
+        b: UPDATE p SET body = '' WHERE id = 2; UPDATE t SET n = 103 - id
+        a: FETCH ALL k => 576000 288000
+        a: COMMIT",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_recheck_applies_a_policy_with_a_subquery() {
+    let script = format!(
+        "
+        a: {CHILDREN}; ALTER TABLE t ENABLE ROW LEVEL SECURITY
+        a: CREATE POLICY own ON t USING (u IN (SELECT id FROM child))
+        a: BEGIN; CREATE ROLE fetcher; GRANT ALL ON t, child TO fetcher; SET LOCAL ROLE fetcher
+        a: DECLARE k CURSOR FOR SELECT 100 / n FROM t WHERE 100 / n > 0 ORDER BY id FOR UPDATE
+        a: FETCH k => 10
+        b: UPDATE t SET n = 0, u = 9 WHERE id = 2; UPDATE t SET n = 1, u = 5 WHERE id = 3
+        a: FETCH k => 100
+        c: {FREE} => 4
+        a: ROLLBACK"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_cursor_that_reads_a_bulk_load_again_loses_no_row() {
+    read_committed(
+        "
+        a: BEGIN; CREATE TABLE copy AS TABLE t
+        a: DECLARE k CURSOR FOR SELECT n FROM t WHERE id IN (SELECT id FROM copy) ORDER BY id FOR UPDATE
+        b: UPDATE t SET n = n WHERE id IN (SELECT id FROM t FOR UPDATE SKIP LOCKED)
+        a: FETCH ALL k => 10 20 30 40",
+    )
+    .await;
+}

@@ -357,8 +357,13 @@ impl Spi {
             all?
         } else if let Reading::Locking { may_defer } = reading {
             let workspace = self.level().host.workspace.clone();
-            let (rows, found) =
-                Box::pin(LockedRows::open(frame, &planned.statement, &workspace, may_defer)).await?;
+            let (rows, found) = Box::pin(LockedRows::open(
+                frame,
+                &planned.statement,
+                &workspace,
+                may_defer.then_some(0),
+            ))
+            .await?;
             if let Some(found) = &found {
                 Box::pin(found.lock_ahead(frame, 0)).await?;
             }

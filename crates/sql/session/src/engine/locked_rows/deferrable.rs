@@ -1,0 +1,350 @@
+//! Which locking queries can leave their locks to the fetches, and what they evaluate again then.
+//!
+//! A recheck is PostgreSQL's EvalPlanQual. It has one row for each input of the query's joins: the
+//! newest version for a locked table, and otherwise the candidate's *partners*, which the query
+//! returns as hidden columns. NULLs stand for a row that an outer join has not found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use meridian_sql_executor::Deferral;
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Implementation;
+use meridian_sql_ir::logical::{
+    ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, visit_deep,
+};
+use meridian_sql_ir::plan;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, Oid, Type};
+
+/// A query whose locking clause can be deferred.
+pub(in crate::engine) struct Deferrable {
+    /// `None`: it [skips](can_skip_changes) the rows that have changed.
+    pub(super) recheck: Option<Recheck>,
+    /// If it has a LIMIT: the query without locks. Its rows end with their partners and their keys.
+    unlocked: Option<Query>,
+    has_partitions: bool,
+}
+
+/// What a query returns for one candidate.
+pub(super) struct Recheck {
+    /// Its parameters are the partners, the used columns of each locked table, and then its own.
+    pub(super) query: Query,
+    partners: Vec<QueryColumn>,
+    /// In the order of the locking clause.
+    pub(super) locked: Vec<LockedScan>,
+    /// Whether it has a subquery that reads a relation.
+    pub(super) reads_tables: bool,
+}
+
+/// The scan of a locked table.
+pub(super) struct LockedScan {
+    pub(super) table: Arc<Table>,
+    pub(super) ids: Vec<ColumnId>,
+    pub(super) key: Vec<Expr>,
+    /// The columns that a recheck needs.
+    pub(super) used: Vec<QueryColumn>,
+}
+
+impl Deferrable {
+    /// Also appends the partners to the columns of the query.
+    pub(in crate::engine) fn of(query: &mut Query) -> Option<Self> {
+        let Plan::Lock(input, locks) = below_results(&mut query.plan) else {
+            return None;
+        };
+        let is_limited = matches!(&**input, Plan::Limit(_, limit) if limit.count.is_some());
+        let has_partitions = locks.iter().any(|lock| lock.table.is_partitioned());
+        let recheck = Recheck::of(query);
+        match &recheck {
+            Some(recheck) => query.columns.extend_from_slice(&recheck.partners),
+            None if can_skip_changes(&query.plan) => {}
+            None => return None,
+        }
+        Some(Self {
+            recheck,
+            unlocked: is_limited.then(|| without_locks(query.clone())),
+            has_partitions,
+        })
+    }
+
+    /// How many copies of the query it keeps.
+    pub(in crate::engine) fn copies(&self) -> usize {
+        usize::from(self.recheck.is_some()) + usize::from(self.is_limited())
+    }
+
+    /// Drops the partners from the rows of the query's plan.
+    pub(in crate::engine) fn without_partners(&self, plan: plan::Plan) -> plan::Plan {
+        let Some(recheck) = self
+            .recheck
+            .as_ref()
+            .filter(|recheck| !recheck.partners.is_empty())
+        else {
+            return plan;
+        };
+        let columns = recheck.query.columns.iter().enumerate();
+        let results = columns.map(|(position, column)| Expr::column(position, column.ty));
+        plan::Plan::Project(Box::new(plan), results.collect())
+    }
+
+    /// For a reader that takes so many rows at once.
+    pub(super) fn deferral(&self, first: usize) -> Deferral {
+        Deferral {
+            first,
+            partners: self.recheck.as_ref().map_or(0, |recheck| recheck.partners.len()),
+            keeps_results: self.is_limited(),
+        }
+    }
+
+    pub(super) fn is_limited(&self) -> bool {
+        self.unlocked.is_some()
+    }
+
+    /// Whether a fetch may read tables in the snapshot of the query's beginning, other than to
+    /// compare locked rows.
+    pub(super) fn reads_again(&self) -> bool {
+        self.is_limited() || self.recheck.as_ref().is_some_and(|recheck| recheck.reads_tables)
+    }
+
+    /// Whether a fetch may need rows of a bulk load, which are in no snapshot.
+    pub(super) fn may_miss_loads(&self) -> bool {
+        self.reads_again() || self.has_partitions
+    }
+
+    /// The query for [further candidates](meridian_sql_executor::Candidates::extended).
+    pub(super) fn with_limit(&self, count: usize) -> Option<Query> {
+        let mut query = self.unlocked.clone()?;
+        if let Plan::Limit(_, limit) = below_results(&mut query.plan) {
+            limit.count = Some(row_count(count));
+        }
+        Some(query)
+    }
+}
+
+impl Recheck {
+    fn of(query: &Query) -> Option<Self> {
+        let mut query = is_repeatable(&query.plan).then(|| query.clone())?;
+        let clause = below_results(&mut query.plan);
+        let Plan::Lock(input, locks) = clause.take() else {
+            return None;
+        };
+        *clause = match *input {
+            Plan::Limit(rows, limit) if can_refill(&limit, &locks) => *rows,
+            rows => rows,
+        };
+        let keys = locks.iter().flat_map(|lock| &lock.key).filter_map(Expr::as_var);
+        let mut inputs = Inputs {
+            keys: keys.collect(),
+            scans: Vec::new(),
+            unlocked: ColumnSet::new(),
+            used: BTreeMap::from_iter(query.columns.iter().map(|column| (column.id, column.ty))),
+        };
+        inputs.cut(&mut query.plan, false)?;
+        let used = |id: &ColumnId| Some(QueryColumn::new(*id, String::new(), *inputs.used.get(id)?));
+        let partners: Vec<QueryColumn> = inputs.unlocked.iter().filter_map(used).collect();
+        let scan_of = |lock: RowLock| {
+            let first = lock.key.first()?.as_var()?;
+            let (table, ids) = inputs.scans.iter().find(|(_, ids)| ids.contains(&first))?;
+            Some(LockedScan {
+                table: table.clone(),
+                ids: ids.clone(),
+                key: lock.key,
+                used: ids.iter().filter_map(used).collect(),
+            })
+        };
+        let locked: Vec<LockedScan> = locks.into_iter().map(scan_of).collect::<Option<_>>()?;
+        let given = partners.iter().chain(locked.iter().flat_map(|scan| &scan.used));
+        give_parameters(&mut query.plan, &Vec::from_iter(given));
+        let mut reads_tables = false;
+        query
+            .plan
+            .visit(&mut |operator| reads_tables |= matches!(operator, Plan::Scan(..) | Plan::System(..)));
+        Some(Self {
+            query,
+            partners,
+            locked,
+            reads_tables,
+        })
+    }
+}
+
+/// The inputs of the joins below a locking clause.
+struct Inputs {
+    /// The primary keys of the locked tables.
+    keys: ColumnSet,
+    /// The scans of those tables.
+    scans: Vec<(Arc<Table>, Vec<ColumnId>)>,
+    /// The columns of the other inputs.
+    unlocked: ColumnSet,
+    /// The columns that the operators so far need.
+    used: BTreeMap<ColumnId, Type>,
+}
+
+impl Inputs {
+    fn note_used(&mut self, expr: &Expr) {
+        visit_deep(expr, &mut |node| {
+            self.used.extend(node.as_var().map(|id| (id, node.ty)))
+        });
+    }
+
+    /// Replaces each input by a [`Plan::Input`], and removes sorts and unused columns.
+    /// `is_nullable`: an outer join may have no row of the plan. `None`: one row of each input does
+    /// not determine the result.
+    fn cut(&mut self, plan: &mut Plan, is_nullable: bool) -> Option<()> {
+        let columns = plan.columns();
+        let is_locked = !columns.is_disjoint(&self.keys);
+        // The conditions of a LATERAL subquery may no longer hold either.
+        let may_change = is_locked || !plan.free_columns().is_empty();
+        with_stack(|| match plan {
+            Plan::Sort(input, _) if may_change => {
+                *plan = input.take();
+                self.cut(plan, is_nullable)
+            }
+            // It would compute values from the NULLs that stand for a missing row.
+            Plan::Project(..) if may_change && is_nullable => None,
+            Plan::Project(input, computed) if may_change => {
+                for (id, value) in computed.iter().rev() {
+                    if self.used.contains_key(id) {
+                        self.note_used(value);
+                    }
+                }
+                computed.retain(|(id, _)| self.used.contains_key(id));
+                self.cut(input, is_nullable)?;
+                *plan = input.take().project(std::mem::take(computed));
+                Some(())
+            }
+            Plan::Filter(input, condition) if may_change => {
+                self.note_used(condition);
+                self.cut(input, is_nullable)
+            }
+            Plan::With(cte, body) if may_change => {
+                cte.query
+                    .plan
+                    .visit_exprs(&mut |node| self.used.extend(node.as_var().map(|id| (id, node.ty))));
+                self.cut(body, is_nullable)
+            }
+            Plan::Barrier(input) if may_change => self.cut(input, is_nullable),
+            Plan::Join(join) if may_change && join.kind != JoinKind::Full => {
+                join.condition
+                    .iter()
+                    .for_each(|condition| self.note_used(condition));
+                // The right input may use columns of the left one.
+                self.cut(&mut join.right, is_nullable || join.kind == JoinKind::Left)?;
+                self.cut(&mut join.left, is_nullable || join.kind == JoinKind::Right)
+            }
+            _ => {
+                match std::mem::replace(plan, Plan::Input(columns.iter().copied().collect())) {
+                    Plan::Scan(table, ids) if is_locked => self.scans.push((table, ids)),
+                    _ if is_locked => return None,
+                    _ => self.unlocked.extend(&columns),
+                }
+                Some(())
+            }
+        })
+    }
+}
+
+/// Lets each [`Plan::Input`] take these columns from the first parameters.
+fn give_parameters(plan: &mut Plan, given: &[&QueryColumn]) {
+    plan.visit_exprs_mut(&mut |node| {
+        if let Kind::Param(number) = &mut node.kind {
+            *number += given.len();
+        }
+    });
+    plan.transform(&mut |operator| {
+        let Plan::Input(ids) = operator else { return };
+        let own = given
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| ids.contains(&column.id));
+        let (row, ids): (Vec<Expr>, Vec<ColumnId>) = own
+            .map(|(number, column)| (Expr::new(Kind::Param(number), column.ty), column.id))
+            .unzip();
+        let first = Limit {
+            offset: None,
+            count: Some(row_count(1)),
+            with_ties: None,
+        };
+        // The optimizer would copy the values of a single row into the conditions above, which
+        // could then fail for a row that a policy hides.
+        *operator = Plan::Limit(Box::new(Plan::Values(vec![row; 2], ids)), Box::new(first));
+    });
+}
+
+fn row_count(count: usize) -> Expr {
+    Expr::constant(Datum::Int8(i64::try_from(count).unwrap_or(i64::MAX)), Oid::INT8)
+}
+
+/// The operator that gives a query its rows, one for one.
+fn below_results(plan: &mut Plan) -> &mut Plan {
+    match plan {
+        Plan::Project(input, _) | Plan::With(_, input) => with_stack(move || below_results(input)),
+        other => other,
+    }
+}
+
+/// The query with the keys of its locking clause as further columns, in the place of that clause.
+fn without_locks(mut query: Query) -> Query {
+    let clause = below_results(&mut query.plan);
+    if let Plan::Lock(input, locks) = clause.take() {
+        *clause = *input;
+        let column = |value: &Expr| Some(QueryColumn::new(value.as_var()?, String::new(), value.ty));
+        query
+            .columns
+            .extend(locks.iter().flat_map(|lock| &lock.key).filter_map(column));
+    }
+    query
+}
+
+/// Whether the rows after a limit are all that can take the place of skipped ones. Under SKIP
+/// LOCKED, an OFFSET counts only free rows.
+fn can_refill(limit: &Limit, locks: &[RowLock]) -> bool {
+    limit.with_ties.is_none()
+        && (limit.offset.is_none() || locks.iter().all(|lock| lock.wait != LockWait::Skip))
+}
+
+/// Whether a later statement can run parts of a query again, with the same results and no effects.
+/// A routine would use that statement's catalog, and a transition table may be gone.
+fn is_repeatable(plan: &Plan) -> bool {
+    let (mut clauses, mut is_pure, mut defined) = (0, true, BTreeSet::new());
+    plan.visit(&mut |operator| match operator {
+        Plan::Lock(..) => clauses += 1,
+        Plan::Modify(_) => is_pure = false,
+        Plan::With(cte, _) => _ = defined.insert(cte.id),
+        Plan::Recursive(recursive) => _ = defined.insert(recursive.working_table),
+        Plan::Cte(id, _) => is_pure &= defined.contains(id),
+        _ => {}
+    });
+    plan.visit_exprs(&mut |node| {
+        let waits = match &node.kind {
+            Kind::Call { function, .. } => matches!(function.implementation, Implementation::Waiting(_)),
+            kind => matches!(kind, Kind::Routine { .. }),
+        };
+        is_pure &= !waits && !node.is_volatile_node();
+    });
+    is_pure && clauses == 1
+}
+
+/// Whether a query takes from a queue with SKIP LOCKED. It needs no recheck, because it may leave a
+/// changed row to the next query, like a busy one.
+fn can_skip_changes(mut plan: &Plan) -> bool {
+    let mut may_write = false;
+    plan.visit(&mut |operator| may_write |= matches!(operator, Plan::Modify(_)));
+    plan.visit_exprs(&mut |node| {
+        may_write |= matches!(node.kind, Kind::Routine { .. }) && node.is_volatile_node();
+    });
+    loop {
+        plan = match plan {
+            Plan::Project(input, columns) if !columns.iter().any(|(_, expr)| is_volatile(expr)) => input,
+            Plan::With(_, input) => input,
+            Plan::Lock(input, locks) if !may_write && !matches!(**input, Plan::Limit(..)) => {
+                return locks.iter().all(|lock| lock.wait == LockWait::Skip);
+            }
+            _ => return false,
+        };
+    }
+}
+
+fn is_volatile(expr: &Expr) -> bool {
+    expr.any(&mut |node| node.is_volatile_node())
+}

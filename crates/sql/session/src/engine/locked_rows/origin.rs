@@ -1,0 +1,271 @@
+//! A locking query as it began: what others have done to its rows since, and what it returns now.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_ir::catalog::keys::{self, Move, prefix_end};
+use meridian_sql_ir::catalog::{Column, Table};
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::logical::{Plan, Query};
+use meridian_sql_ir::plan;
+use meridian_sql_ir::store::Validation;
+use meridian_sql_transaction::{Moment, Workspace};
+use meridian_sql_types::error::Refusal;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::deferrable::{Deferrable, LockedScan};
+use crate::engine::frame::Frame;
+
+pub(super) struct Origin {
+    query: Arc<Deferrable>,
+    env: Arc<Env>,
+    search_path: Arc<[Oid]>,
+    snapshot: u64,
+    /// The transaction's own writes by then, if the query [reads again](Deferrable::reads_again).
+    moment: Option<Moment>,
+    /// Whether a row can be followed to a new primary key. That needs the pointers of all nodes.
+    can_follow: bool,
+    /// Reads that snapshot, once the transaction has left it.
+    reader: OnceLock<Arc<Workspace>>,
+    /// The plan of all rechecks.
+    plan: OnceLock<Arc<plan::Plan>>,
+}
+
+/// Where the pointers of a row lead.
+pub(super) enum Fate {
+    /// To its last key, where it may have been deleted.
+    Found,
+    /// Another row has that key by now.
+    Replaced,
+    /// Nowhere, since an update has moved it out of its partition.
+    InOtherPartition,
+}
+
+/// The range of one row or pointer.
+fn range_of(key: &Bytes) -> (Bytes, Bytes) {
+    (key.clone(), prefix_end(key))
+}
+
+impl Origin {
+    pub(super) fn new(query: Arc<Deferrable>, frame: &Frame, env: Arc<Env>, workspace: &Workspace) -> Self {
+        Self {
+            moment: query.reads_again().then(|| workspace.moment()),
+            query,
+            env,
+            search_path: frame.search_path.clone(),
+            snapshot: frame.run.locking.since,
+            can_follow: Feature::RowIdentity.is_enabled(&*frame.run.txn),
+            reader: OnceLock::new(),
+            plan: OnceLock::new(),
+        }
+    }
+
+    /// A transaction with the snapshot of the query.
+    pub(super) async fn reader<'a>(&'a self, workspace: &'a Arc<Workspace>) -> SqlResult<&'a Arc<Workspace>> {
+        if workspace.snapshot() == Some(self.snapshot) {
+            return Ok(workspace);
+        }
+        if let Some(reader) = self.reader.get() {
+            return Ok(reader);
+        }
+        let reader = workspace.begin_reader(self.snapshot).await?;
+        Ok(self.reader.get_or_init(|| reader))
+    }
+
+    /// Whether others may have written one of these rows since the query began. Their values do not
+    /// tell, since a row that has moved may have left its key to an equal one.
+    pub(super) async fn may_differ(&self, workspace: &Workspace, keys: &[Bytes]) -> SqlResult<bool> {
+        Ok(Some(self.snapshot) != workspace.snapshot()
+            && (!self.can_follow || self.has_writes(workspace, keys, range_of).await?))
+    }
+
+    /// Whether one of these rows may have pointers to [follow](Self::follow).
+    pub(super) async fn may_have_moved(&self, workspace: &Workspace, keys: &[Bytes]) -> SqlResult<bool> {
+        Ok(self.can_follow
+            && self
+                .has_writes(workspace, keys, |key| Move::range(key, 0))
+                .await?)
+    }
+
+    /// Whether [`Self::first_write`] finds anything in the ranges of these rows.
+    async fn has_writes(
+        &self,
+        workspace: &Workspace,
+        keys: &[Bytes],
+        range: fn(&Bytes) -> (Bytes, Bytes),
+    ) -> SqlResult<bool> {
+        let ranges = Vec::from_iter(keys.iter().map(range).collect::<BTreeSet<_>>());
+        Ok(self.first_write(workspace, ranges).await?.is_some())
+    }
+
+    /// The first key of ascending ranges that others have written since the query began, or in a
+    /// layer that was not folded by then.
+    async fn first_write(
+        &self,
+        workspace: &Workspace,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> SqlResult<Option<Bytes>> {
+        let tables: Vec<&[(Bytes, Bytes)]> = ranges
+            .chunk_by(|a, b| keys::storage(&a.0) == keys::storage(&b.0))
+            .collect();
+        let mut layered = Vec::new();
+        for ranges in tables {
+            layered.extend(workspace.first_in_layer(ranges).await?);
+        }
+        let stored = workspace.first_change(self.snapshot, Vec::new(), ranges).await?;
+        Ok(layered.into_iter().chain(stored.map(|(key, _)| key)).min())
+    }
+
+    /// Changes the key of a row into its last one.
+    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<Fate> {
+        let mut range = Move::range(key, 0);
+        while let Some(pointer) = self.first_write(workspace, vec![range.clone()]).await? {
+            let reader = self.reader(workspace).await?;
+            if reader.first_in_layer(&[range_of(&pointer)]).await?.is_some() {
+                // The query has seen this move.
+                range.0 = prefix_end(&pointer);
+                continue;
+            }
+            match Move::read(key, &pointer) {
+                Some(Move::To(new, _)) if new == *key => return Ok(Fate::InOtherPartition),
+                Some(Move::To(new, step)) => (range, *key) = (Move::range(&new, step + 1), new),
+                Some(Move::Replaced) => return Ok(Fate::Replaced),
+                None => {
+                    let cause = "Another transaction has changed a primary key that is too long to follow.";
+                    return Err(Refusal::Outdated.error().detail(cause));
+                }
+            }
+        }
+        Ok(Fate::Found)
+    }
+
+    /// A frame inside that of a fetch, with the environment of the query. If the query reads again,
+    /// its scans see what they saw at first.
+    async fn frame(&self, fetching: &Frame, workspace: &Arc<Workspace>) -> SqlResult<Frame> {
+        let run = match &self.moment {
+            Some(moment) => fetching
+                .run
+                .reading(self.reader(workspace).await?.view_at(moment)),
+            None => fetching.run.nested(),
+        };
+        Ok(Frame {
+            run: Arc::new(run),
+            env: self.env.clone(),
+            search_path: self.search_path.clone(),
+            ..fetching.clone()
+        })
+    }
+
+    /// The rows of the query with another LIMIT, and with their partners and keys.
+    pub(super) async fn first_rows(
+        &self,
+        fetching: &Frame,
+        workspace: &Arc<Workspace>,
+        count: usize,
+    ) -> SqlResult<Vec<Row>> {
+        let query = self.query.with_limit(count);
+        let query = query.ok_or_else(|| SqlError::internal("a query without LIMIT has no further rows"))?;
+        let frame = self.frame(fetching, workspace).await?;
+        let (plan, _) = frame.optimize(query)?;
+        frame.run.rows(&plan, frame.env.clone()).try_concat().await
+    }
+
+    /// What the query returns for these partners, and the newest rows with these primary keys.
+    pub(super) async fn recheck(
+        &self,
+        fetching: &Frame,
+        workspace: &Arc<Workspace>,
+        mut keys: &[Datum],
+        partners: &[Datum],
+    ) -> SqlResult<Option<Row>> {
+        let Some(recheck) = &self.query.recheck else {
+            return Ok(None);
+        };
+        let mut params = partners.to_vec();
+        for scan in &recheck.locked {
+            let key = keys.split_off(..scan.key.len()).unwrap_or_default();
+            if key.iter().any(Datum::is_null) {
+                params.resize(params.len() + scan.used.len(), Datum::Null);
+                continue;
+            }
+            let Some(row) = self.newest(fetching, scan, key).await? else {
+                return Ok(None);
+            };
+            params.extend(row);
+        }
+        params.extend_from_slice(&self.env.params);
+        let mut frame = self.frame(fetching, workspace).await?;
+        let plan = match self.plan.get() {
+            Some(plan) => plan,
+            None => {
+                // Without parameters, the optimizer makes a plan for all of their values.
+                frame.env = Arc::new(Env::new(self.env.context.clone(), self.env.catalog.clone()));
+                let (plan, _) = frame.optimize(recheck.query.clone())?;
+                self.plan.get_or_init(|| plan)
+            }
+        };
+        // The row may name what is newer than the query, such as a label of an enum. But only the
+        // old catalog has the partitions of the old snapshot.
+        let known = if recheck.reads_tables {
+            &self.env
+        } else {
+            &fetching.env
+        };
+        let env = Env {
+            catalog: known.catalog.clone(),
+            params: params.into(),
+            ..Env::clone(&self.env)
+        };
+        let rows: Vec<Row> = frame.run.rows(plan, Arc::new(env)).try_concat().await?;
+        Ok(rows.into_iter().next())
+    }
+
+    /// The used columns of the row that has a primary key now.
+    async fn newest(&self, fetching: &Frame, scan: &LockedScan, key: &[Datum]) -> SqlResult<Option<Row>> {
+        let env = Env {
+            catalog: fetching.env.catalog.clone(),
+            ..Env::clone(&self.env)
+        };
+        let frame = Frame {
+            run: Arc::new(fetching.run.nested()),
+            env: Arc::new(env),
+            search_path: self.search_path.clone(),
+            ..fetching.clone()
+        };
+        let (plan, _) = frame.optimize(lookup(scan, key, &frame)?)?;
+        let rows: Vec<Row> = frame.run.rows(&plan, frame.env.clone()).try_concat().await?;
+        Ok(rows.into_iter().next())
+    }
+}
+
+/// The query for one row of a locked table.
+fn lookup(scan: &LockedScan, key: &[Datum], frame: &Frame) -> SqlResult<Query> {
+    // Others may have rebuilt an index, and a portal stops no change of its transaction.
+    let now = frame.env.catalog.table(scan.table.oid);
+    let now = now.map(|now| match scan.table.xmin_position() {
+        Some(_) => now.with_xmin(),
+        None => now.clone(),
+    });
+    let now = now.filter(|now| is_stored_alike(&scan.table, now));
+    let cause = "The table of the query has been altered since its first row.";
+    let table = now.ok_or_else(|| Refusal::Outdated.error().detail(cause))?;
+    let mut binder = frame.binder("");
+    let conditions = scan.key.iter().zip(key).map(|(column, value)| {
+        let value = Expr::constant(value.clone(), column.ty);
+        binder.operator("=", Some(column.clone()), value)
+    });
+    let condition = Expr::all(conditions.collect::<SqlResult<_>>()?);
+    Ok(Query {
+        plan: Plan::Scan(Arc::new(table), scan.ids.clone()).filter(condition),
+        columns: scan.used.clone(),
+    })
+}
+
+/// Whether two definitions of a table have the same rows and columns.
+fn is_stored_alike(one: &Table, other: &Table) -> bool {
+    let shape = |column: &Column| (column.id, column.ty);
+    one.storage == other.storage && one.columns.iter().map(shape).eq(other.columns.iter().map(shape))
+}

@@ -1,0 +1,101 @@
+//! A skipped row does not count against a LIMIT, so the following ones move up.
+//!
+//! The reader has one row for each of the first candidates, and a claim replaces those whose place
+//! a later candidate takes. When none is left, the query runs again with a higher limit.
+
+use std::sync::Arc;
+
+use meridian_sql_executor::Candidates;
+use meridian_sql_types::SqlResult;
+use parking_lot::Mutex;
+
+use super::origin::Origin;
+use super::{Changed, Claim};
+
+/// The least number of candidates that a further run asks for.
+const MIN_FURTHER: usize = 32;
+
+pub(super) struct Refill(Mutex<State>);
+
+struct State {
+    /// They only ever get further ones at their end.
+    candidates: Arc<Candidates>,
+    /// The query has no others.
+    is_complete: bool,
+    /// For each claimed row, the number of its candidate. Beyond the reader's position they are void.
+    taken: Vec<usize>,
+}
+
+impl Refill {
+    pub(super) fn new(candidates: Arc<Candidates>) -> Self {
+        Self(Mutex::new(State {
+            candidates,
+            is_complete: false,
+            taken: Vec::new(),
+        }))
+    }
+
+    /// The candidates, and the number of the next one for a reader that has passed so many rows.
+    pub(super) fn after(&self, passed: usize) -> (Arc<Candidates>, usize) {
+        let state = self.0.lock();
+        let last = state.taken.iter().take(passed).next_back();
+        (state.candidates.clone(), last.map_or(0, |last| last + 1))
+    }
+
+    /// Finds candidates for `wanted` rows of the reader, from the number `first` on.
+    pub(super) async fn claim(
+        &self,
+        claim: &mut Claim<'_>,
+        origin: &Origin,
+        (first, wanted): (usize, usize),
+    ) -> SqlResult<Changed> {
+        let count = claim.locked.candidates.keys().len();
+        let wanted = wanted.min(count.saturating_sub(first));
+        let (mut candidates, mut next) = self.after(first);
+        let (mut rows, mut taken) = (Changed::new(), Vec::new());
+        loop {
+            let (mut changed, end) = claim.among(&candidates, (next, wanted - taken.len())).await?;
+            for number in next..end {
+                let place = first + taken.len();
+                match changed.remove(&number) {
+                    Some(None) => continue,
+                    Some(rechecked) => _ = rows.insert(place, rechecked),
+                    None if number == place => {}
+                    None => {
+                        let row = candidates.result(number).cloned();
+                        claim.held.add_rows(row.as_slice())?;
+                        rows.insert(place, row);
+                    }
+                }
+                taken.push(number);
+            }
+            if taken.len() == wanted {
+                break;
+            }
+            if claim.is_late() || self.0.lock().is_complete {
+                rows.extend((first + taken.len()..count).map(|place| (place, None)));
+                break;
+            }
+            (candidates, next) = (self.extend(&candidates, claim, origin).await?, end);
+        }
+        let mut state = self.0.lock();
+        state.taken.truncate(first);
+        state.taken.append(&mut taken);
+        Ok(rows)
+    }
+
+    async fn extend(
+        &self,
+        known: &Candidates,
+        claim: &Claim<'_>,
+        origin: &Origin,
+    ) -> SqlResult<Arc<Candidates>> {
+        let (frame, count) = (claim.frame, 2 * known.keys().len() + MIN_FURTHER);
+        let rows = origin.first_rows(frame, claim.workspace, count).await?;
+        let is_complete = rows.len() < count;
+        let candidates = Arc::new(known.extended(rows, frame.run.memory.hold())?);
+        let mut state = self.0.lock();
+        (state.candidates, state.is_complete) = (candidates.clone(), is_complete);
+        Ok(candidates)
+    }
+}

@@ -46,7 +46,7 @@ mod view;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use meridian_sql_binder::Binder;
 use meridian_sql_executor::ExecutionContext;
@@ -100,6 +100,8 @@ pub struct Ddl<'a> {
     changed: BTreeSet<Oid>,
     /// The objects whose definitions have only taken up new names. They need no lock or version.
     followers: BTreeSet<Oid>,
+    /// The relations that it has looked up by their names.
+    reached: Mutex<BTreeSet<Oid>>,
     /// The table whose ALTER TABLE actions are running.
     altered: Option<Oid>,
     has_changed_database: bool,
@@ -170,6 +172,7 @@ impl<'a> Ddl<'a> {
             taken: 0..0,
             changed: BTreeSet::new(),
             followers: BTreeSet::new(),
+            reached: Mutex::default(),
             altered: None,
             has_changed_database: false,
             has_stored: false,
@@ -199,6 +202,7 @@ impl<'a> Ddl<'a> {
         let named = ddl.named_locks(tree);
         let mark = ddl.run.transaction.locks.mark_reads();
         if let Err(error) = Box::pin(ddl.statement(tree)).await {
+            ddl.note_causes(tree, named.as_deref().unwrap_or_default(), &error);
             if error.code.starts_with("23") {
                 ddl.note_locks_after_violation(named?);
             }

@@ -7,16 +7,18 @@
 mod partitions;
 mod parts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{MutexGuard, PoisonError};
 
-use meridian_sql_executor::SchemaLock;
+use meridian_sql_executor::{NEW_PARTITIONS, SchemaLock};
 use meridian_sql_ir::LockMode::{
     self, AccessExclusive, AccessShare, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
 use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object, Table, is_defined_alike};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, CommentTarget, ConstraintKind, ObjectKind, TableAction};
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
 
@@ -117,6 +119,14 @@ impl Ddl<'_> {
                 }
             }
         }
+        if let ast::Ddl::CreateTable(create) = statement
+            && create.partition_of.is_some()
+            && self.has_stored
+            && self.run.locking.is_read_committed
+            && let Some(parent) = order.first()
+        {
+            self.lock_row(*parent, NEW_PARTITIONS.to_owned());
+        }
         self.add_locks(&order, &modes);
         self.add_descriptor_locks(statement, &modes);
     }
@@ -127,6 +137,26 @@ impl Ddl<'_> {
         for (relation, mode) in named {
             locks.add_schema_locks([SchemaLock::Relation(relation, mode)]);
         }
+    }
+
+    pub(super) fn reached(&self) -> MutexGuard<'_, BTreeSet<Oid>> {
+        self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the relations whose open changes may remove the cause of an error. The modes stop no
+    /// writer, since the statement may not have checked the user's rights yet.
+    pub(super) fn note_causes(&self, statement: &ast::Ddl, named: &[(Oid, LockMode)], error: &SqlError) {
+        // PostgreSQL checks these rights before it locks, and GRANT locks no relation.
+        if error.code == state::INSUFFICIENT_PRIVILEGE || matches!(statement, ast::Ddl::Grant(_)) {
+            return;
+        }
+        let named = named.iter().map(|&(oid, mode)| match mode {
+            Share => (oid, LockMode::RowShare),
+            _ => (oid, ShareUpdateExclusive),
+        });
+        let reached = std::mem::take(&mut *self.reached());
+        let reached = reached.into_iter().map(|oid| (oid, AccessShare));
+        self.run.note_definitions(named.chain(reached), self.frame.env());
     }
 
     fn add_locks(&self, order: &[Oid], modes: &BTreeMap<Oid, LockMode>) {

@@ -132,7 +132,7 @@ impl Ddl<'_> {
 
     /// The relation with this name, which may be an index or a system relation.
     pub(super) fn relation_named(&self, name: &QualifiedName) -> SqlResult<Oid> {
-        names::relation(&self.lookup(), name)
+        names::relation(&self.lookup(), name).inspect(|oid| _ = self.reached().insert(*oid))
     }
 
     /// The type with this name.

@@ -97,7 +97,9 @@ impl Ddl<'_> {
             return Err(SqlError::no_feature("views must not contain SELECT INTO"));
         }
         let mut binder = self.definer();
-        let (definition, bound) = binder.define_query(query)?;
+        let defined = binder.define_query(query);
+        self.reached().extend(&binder.uses);
+        let (definition, bound) = defined?;
         if has_modifying_cte(query) {
             return Err(SqlError::no_feature(
                 "views must not contain data-modifying statements in WITH",

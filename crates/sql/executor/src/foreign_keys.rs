@@ -16,6 +16,7 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_types::LockMode;
 
 use super::ExecutionContext;
 use super::duplicates::{shown, violation};
@@ -318,6 +319,9 @@ impl ExecutionContext {
             || !self.still_refers(child, key, row, wanted, env).await?
         {
             return Ok(());
+        }
+        if parent.is_partitioned() {
+            self.note_definitions([(parent.oid, LockMode::RowShare)], env);
         }
         let what = format!(
             "insert or update on table \"{}\" violates foreign key constraint \"{}\"",

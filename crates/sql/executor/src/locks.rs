@@ -12,7 +12,7 @@
 //! | `speculative` | those of them that ON CONFLICT must not hold while it waits |
 //! | `unawaited` | those of them that a statement need not await |
 //! | `group` | one request for those of several statements |
-//! | `removers` | the wait for those who remove the cause of a violation |
+//! | `removers` | the wait for those who remove the cause of an error |
 //! | `tentative` | the locks that optimistic statements take on hot rows |
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `outlasting` | the locks that only show a wait for other transactions |
@@ -52,6 +52,7 @@ pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaL
 pub use self::group::NeededLocks;
 pub use self::held::{HeldLocks, Tenure, Waiting, lock_timeout};
 pub use self::outlasting::Outlasting;
+pub use self::removers::NEW_PARTITIONS;
 pub(crate) use self::removers::Obstacle;
 pub use self::turns::Place;
 pub(crate) use self::turns::{LAST_TURN, Places, Step, Turns};

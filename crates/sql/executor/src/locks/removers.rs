@@ -4,20 +4,21 @@
 //! keeps none of these locks: two statements would deadlock when both go on to write the key.
 //!
 //! The writes that a handler has undone wait in the same way, since their error may be due to a
-//! version that another transaction is replacing.
+//! version that another transaction is replacing. So does a statement that has failed on the
+//! definition of a relation, which PostgreSQL would have locked before it read the definition.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::future::try_join;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::likeliest_key;
-use meridian_sql_types::{Context, SqlResult};
-use meridian_types::{KeyRange, Lock, LockMode, LockWait};
+use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_types::{Key, KeyRange, Lock, LockMode, LockWait};
 
 use super::writes::{MAX_LOCKS, MAX_WATCHED};
-use super::{Tenure, Waiting, has_firm_locks, lock_on, span, wait_event, watch_fences};
+use super::{Tenure, Waiting, has_firm_locks, lock_on, span, table_lock, wait_event, watch_fences};
 use crate::ExecutionContext;
 use crate::scan::under;
 
@@ -25,8 +26,11 @@ use crate::scan::under;
 const OBSTACLE_ATTEMPTS: usize = 8;
 /// Any update of the row of an undone write restarts its statement, so only so many attempts wait.
 const UNDONE_ATTEMPTS: usize = 2;
+/// The [turn](keys::row_turn) that CREATE TABLE … PARTITION OF takes in the parent. It stands for
+/// PostgreSQL's ACCESS EXCLUSIVE, but holds up only the statements that miss the new partition.
+pub const NEW_PARTITIONS: &str = "new partitions";
 
-/// A key whose existence violates a constraint.
+/// A key whose existence violates a constraint, or a descriptor that may have caused an error.
 #[derive(Clone)]
 pub(crate) struct Obstacle {
     key: Bytes,
@@ -48,15 +52,28 @@ impl Obstacle {
     }
 
     /// A table, whose exclusive holder removes rows without their locks.
-    fn table(storage: u32) -> Self {
+    fn table(storage: u32, mode: LockMode) -> Self {
         let key = keys::table_version(storage);
-        let lock = lock_on(key.clone(), LockMode::RowShare);
+        let lock = lock_on(key.clone(), mode);
         Self { key, lock }
+    }
+
+    /// The definition of a relation. Not all of its changes write the locked key.
+    fn definition(relation: Oid, lock: Lock) -> Self {
+        let key = keys::descriptor(relation);
+        Self { key, lock }
+    }
+
+    fn is_definition(&self) -> bool {
+        keys::storage(&self.key).is_none()
     }
 
     /// Includes the locked key, so that one call to their owner serves both. A table has none: its
     /// grant names the newest write, and a watch would make even a try wait for the holder.
     fn watched(&self) -> Option<KeyRange> {
+        if self.is_definition() {
+            return Some(KeyRange::point(Key(self.key.clone())));
+        }
         keys::index_of(&self.key).map(|_| span(under(self.key.clone())))
     }
 }
@@ -75,6 +92,31 @@ impl ExecutionContext {
     /// Notes a duplicate primary key.
     pub(crate) fn note_duplicate_row(&self, key: Bytes) {
         self.note_obstacles(vec![Obstacle::row(key)]);
+    }
+
+    /// READ COMMITTED: notes the tables and views whose definitions may have caused an error, each
+    /// with a mode that conflicts with their changes.
+    #[cold]
+    pub fn note_definitions(&self, relations: impl IntoIterator<Item = (Oid, LockMode)>, env: &Env) {
+        if !self.locking.is_read_committed {
+            return;
+        }
+        let (catalog, mut obstacles) = (self.committed.as_ref().unwrap_or(&env.catalog), Vec::new());
+        for (oid, mode) in relations {
+            let shared = catalog
+                .object(oid)
+                .filter(|it| !catalog.is_temporary_schema(it.schema()));
+            if let Some(id) = shared.and_then(|relation| relation.lock_id()) {
+                obstacles.push(Obstacle::definition(oid, table_lock(id, mode)));
+                if catalog.table(oid).is_some_and(Table::is_partitioned) {
+                    let turn = lock_on(keys::row_turn(oid, NEW_PARTITIONS), LockMode::ForKeyShare);
+                    obstacles.push(Obstacle::definition(oid, turn));
+                }
+            }
+        }
+        if !obstacles.is_empty() {
+            self.note_obstacles(obstacles);
+        }
     }
 
     /// Notes the row because of which ON CONFLICT DO NOTHING skips a new one.
@@ -112,21 +154,37 @@ impl ExecutionContext {
     }
 
     /// After a failure: waits for the transactions that may be removing its cause, which hold a
-    /// table, a changed row or the obstacle. If one of them commits, the statement is outdated.
+    /// relation, a changed row or the obstacle. If one of them commits, the statement is outdated.
     pub async fn await_removers(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
-        let obstacles = std::mem::take(&mut self.statement.write_locks.lock().obstacles);
-        let obstacles = self.with_tables(self.removable(obstacles, &is_shared));
+        let noted = std::mem::take(&mut self.statement.write_locks.lock().obstacles);
+        let (mut relations, rows): (Vec<_>, _) = noted.into_iter().partition(Obstacle::is_definition);
+        // An autocommit statement has noted no locks on its tables.
+        if !self.locking.locks_writes {
+            let used = self.transaction.locks.uses().into_iter().map(|used| used.lock);
+            relations.extend(used.map(|it| Obstacle::table(it.storage, it.mode.min(LockMode::RowExclusive))));
+        }
+        let mut obstacles = self.removable(relations, &is_shared);
+        let rows = self.with_tables(self.removable(rows, &is_shared));
         self.want_only_causes();
+        // The holder of a relation may yet need the locks that this statement is about to keep.
+        if self.lacks_wanted(0) {
+            self.await_all(std::mem::take(&mut obstacles), env).await?;
+        }
         // The holder of a table removes rows without their locks, so the table comes first.
         self.lock_writes(env, None, is_shared).await?;
-        let busy = self.busy_obstacles(obstacles, true, env).await?;
-        self.await_busy(busy, env).await
+        obstacles.extend(rows);
+        self.await_all(obstacles, env).await
     }
 
-    /// The same for a statement that has its tables, and keeps its earlier writes.
+    /// The same for only the noted obstacles. It keeps the locks of its earlier writes.
     pub async fn await_obstacles(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let obstacles = std::mem::take(&mut self.statement.write_locks.lock().obstacles);
-        let obstacles = self.removable(obstacles, is_shared);
+        self.await_all(self.removable(obstacles, is_shared), env).await
+    }
+
+    async fn await_all(&self, mut obstacles: Vec<Obstacle>, env: &Env) -> SqlResult<()> {
+        let mut seen = BTreeSet::new();
+        obstacles.retain(|obstacle| seen.insert(obstacle.lock.clone()));
         let busy = self.busy_obstacles(obstacles, true, env).await?;
         self.await_busy(busy, env).await
     }
@@ -198,7 +256,7 @@ impl ExecutionContext {
     fn removable(&self, mut obstacles: Vec<Obstacle>, is_shared: impl Fn(u32) -> bool) -> Vec<Obstacle> {
         obstacles.retain(|Obstacle { key, .. }| {
             self.attempt < OBSTACLE_ATTEMPTS
-                && keys::storage(key).is_some_and(&is_shared)
+                && keys::storage(key).is_none_or(&is_shared)
                 && ![LockMode::ForNoKeyUpdate, LockMode::ForUpdate]
                     .into_iter()
                     .any(|mode| self.transaction.held.has(&lock_on(key.clone(), mode)))
@@ -215,7 +273,8 @@ impl ExecutionContext {
             .iter()
             .filter_map(|obstacle| keys::storage(&obstacle.key))
             .collect();
-        tables.into_iter().map(Obstacle::table).chain(obstacles).collect()
+        let table = |storage| Obstacle::table(storage, LockMode::RowShare);
+        tables.into_iter().map(table).chain(obstacles).collect()
     }
 
     /// Those that a remover has locked. `watches`: a change of any makes the statement outdated.

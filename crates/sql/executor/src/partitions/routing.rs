@@ -8,9 +8,10 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::expr::{Env, Expr, eval_all};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_types::LockMode;
 use parking_lot::Mutex;
 
-use crate::{Definitions, may_read_columns, shown, table_names};
+use crate::{Definitions, ExecutionContext, may_read_columns, shown, table_names};
 
 /// Evaluates the partition keys of a tree on the rows of one of its tables.
 pub struct Router {
@@ -76,8 +77,9 @@ impl Router {
     }
 
     /// The leaf for a row that is to be stored.
-    pub(crate) fn route(&self, row: &[Datum], env: &Env) -> SqlResult<Oid> {
+    pub(crate) fn route(&self, row: &[Datum], run: &ExecutionContext, env: &Env) -> SqlResult<Oid> {
         self.descend(row, env)?.map_err(|(parent, values)| {
+            run.note_definitions([(parent.oid, LockMode::RowExclusive)], env);
             let what = format!("no partition of relation \"{}\" found for row", parent.name);
             let mut error = SqlError::new(state::CHECK_VIOLATION, what)
                 .hint("Create a partition for these values, or a DEFAULT partition.")

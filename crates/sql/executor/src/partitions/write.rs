@@ -166,7 +166,7 @@ impl<'r> Writer<'r> {
     pub(super) fn route(&self, row: &Row) -> SqlResult<Oid> {
         let router = &self.partitions.as_ref().ok_or_else(missing_leaf)?.router;
         match router.fits(row, &self.env)? {
-            true => router.route(row, &self.env),
+            true => router.route(row, self.run, &self.env),
             false => Err(self.misfit(row)),
         }
     }

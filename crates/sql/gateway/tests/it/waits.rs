@@ -7,6 +7,7 @@ mod cursors;
 mod deadlocks;
 mod default_mode;
 mod deferred;
+mod definitions;
 mod demand;
 mod exclusion;
 mod far_owners;

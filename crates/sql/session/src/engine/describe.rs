@@ -8,13 +8,14 @@ use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::session::{Prepared, ResultColumn, Statement};
-use meridian_sql_types::{Context, Oid, SqlResult, Type, settings};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type, settings};
 
 use super::client::EngineSession;
 use super::cursor::Cursors;
 use super::explain;
 use super::frame::bind_argument;
 use super::plans::Plannable;
+use super::removers::note_relations;
 use crate::syntax;
 
 impl EngineSession {
@@ -35,16 +36,47 @@ impl EngineSession {
         statement: &Arc<Statement>,
         given: &[Oid],
     ) -> SqlResult<Prepared> {
-        let was_open = self.open.is_some();
-        match self.bind_types(statement, given).await {
-            Err(error) if was_open && Box::pin(self.finds_new_objects(&error)).await? => {
-                Box::pin(self.bind_types(statement, given)).await
+        let (mut may_be_old, mut attempt) = (self.open.is_some(), 0);
+        loop {
+            let mut uses = Vec::new();
+            match self.bind_types(statement, given, &mut uses).await {
+                Err(error)
+                    if std::mem::take(&mut may_be_old)
+                        && Box::pin(self.finds_new_objects(&error)).await? => {}
+                Err(error) if Box::pin(self.describes_again(statement, &uses, &error, attempt)).await? => {
+                    self.context.objects.take_notices();
+                    attempt += 1;
+                }
+                result => return result,
             }
-            result => result,
         }
     }
 
-    async fn bind_types(&mut self, statement: &Arc<Statement>, given: &[Oid]) -> SqlResult<Prepared> {
+    /// [`Self::finds_new_definitions`] for a description that has failed with these relations.
+    async fn describes_again(
+        &mut self,
+        statement: &Statement,
+        uses: &[Oid],
+        error: &SqlError,
+        attempt: usize,
+    ) -> SqlResult<bool> {
+        let body = syntax::tree(statement).and_then(analyzed_part);
+        let Some((open, body)) = self.open.as_ref().zip(body).filter(|_| !uses.is_empty()) else {
+            return Ok(false);
+        };
+        let env = Env::new(self.context.clone(), open.catalog.clone());
+        let mut run = self.engine.own_run(open);
+        run.attempt = attempt;
+        note_relations(&run, &env, body, uses);
+        self.finds_new_definitions(&run, &env, error).await
+    }
+
+    async fn bind_types(
+        &mut self,
+        statement: &Arc<Statement>,
+        given: &[Oid],
+        uses: &mut Vec<Oid>,
+    ) -> SqlResult<Prepared> {
         self.check_not_failed(statement)?;
         let mut prepared = with_given_types(statement, given);
         let Some(tree) = syntax::tree(statement) else {
@@ -64,8 +96,8 @@ impl EngineSession {
         self.before_statement(statement).await?;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
-        let (prepared, uses) = infer(prepared, tree, &catalog, &self.context, &search_path)?;
-        self.transaction().await?.note_prepared(&uses);
+        let prepared = infer(prepared, tree, &catalog, &self.context, &search_path, uses)?;
+        self.transaction().await?.note_prepared(uses);
         Ok(prepared)
     }
 }
@@ -131,20 +163,29 @@ pub(super) fn describe_in(
     let mut prepared = with_given_types(statement, given);
     // A later use of a parameter can decide the type of an earlier one.
     if let Some(tree) = syntax::tree(statement).filter(|_| syntax::source(statement).contains('$')) {
-        (prepared, _) = infer(prepared, tree, &env.catalog, &env.context, search_path)?;
+        prepared = infer(
+            prepared,
+            tree,
+            &env.catalog,
+            &env.context,
+            search_path,
+            &mut Vec::new(),
+        )?;
     }
     settle_types(&mut prepared);
     Ok(prepared)
 }
 
-/// Binds a statement for the types of its parameters, its columns, and the relations that it uses.
+/// Binds a statement for the types of its parameters, and its columns. `uses` gets the relations
+/// that it has reached, even if it fails.
 pub(super) fn infer(
     mut prepared: Prepared,
     tree: &Tree,
     catalog: &Catalog,
     context: &Arc<Context>,
     search_path: &[Oid],
-) -> SqlResult<(Prepared, Vec<Oid>)> {
+    uses: &mut Vec<Oid>,
+) -> SqlResult<Prepared> {
     // Each execution checks the privileges that it needs.
     let mut binder = meridian_sql_pg_catalog::binder(
         catalog,
@@ -155,7 +196,9 @@ pub(super) fn infer(
     )
     .checking(Checks::Names);
     if let Some(body) = analyzed_part(tree) {
-        let mut columns = body.bind(&mut binder)?.columns;
+        let bound = body.bind(&mut binder);
+        *uses = std::mem::take(&mut binder.uses);
+        let mut columns = bound?.columns;
         binder.show_columns(&mut columns);
         if matches!(tree, Tree::Dml(ast::Dml::Query(_)))
             || matches!(tree, Tree::Dml(_) | Tree::Call(_)) && !columns.is_empty()
@@ -171,9 +214,8 @@ pub(super) fn infer(
         )?;
     }
     prepared.parameters = std::mem::take(&mut binder.params);
-    let uses = std::mem::take(&mut binder.uses);
     drop(binder);
-    Ok((prepared, uses))
+    Ok(prepared)
 }
 
 /// The part of a statement in which parameters may occur.

@@ -39,6 +39,7 @@ use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::inlining::inline_functions;
 use super::locked_rows::query_to_recheck;
+use super::removers::note_relations;
 use super::routines::can_commit;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
@@ -310,13 +311,18 @@ impl Frame {
         body: Plannable<'_>,
         to: Destination,
     ) -> SqlResult<StatementPlan> {
-        let bound = Bound::new(&mut self.binder(text), &self.env.catalog, body, to)?;
+        let (bound, uses) = {
+            let mut binder = self.binder(text);
+            (Bound::new(&mut binder, &self.env.catalog, body, to), binder.uses)
+        };
+        let note = |_: &SqlError| note_relations(&self.run, &self.env, body, &uses);
+        let bound = bound.inspect_err(note)?;
         // As in PostgreSQL, the simple expressions of routines are never planned for their values.
         let mode = match to == Destination::Routine && scanned_tables(&bound.query.plan).is_empty() {
             true => PlanCacheMode::Auto,
             false => PlanCacheMode::of(&self.env.context),
         };
-        self.plan_bound(bound, to, mode).await
+        self.plan_bound(bound, to, mode).await.inspect_err(note)
     }
 
     async fn plan_bound(

@@ -1,18 +1,77 @@
 //! Under READ COMMITTED, a statement waits for the remover of an obstacle, and then restarts. A
 //! streamed COPY and deferred checks cannot restart as a whole, so they repeat only what failed.
+//! A statement that cannot be planned waits for those who are changing its relations.
 
 use std::sync::Arc;
 
+use meridian_sql_binder::Found;
 use meridian_sql_executor::{ConstraintModes, Effects, ExecutionContext};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_parser::ast::{Dml, QualifiedName};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_types::LockMode;
 
 use super::client::EngineSession;
+use super::conflict_queue::has_ended_wait;
 use super::frame::Frame;
+use super::plans::Plannable;
 use super::transaction::{TransactionState, no_transaction};
 
 /// Updates of a duplicate's other columns could cause repetitions for ever.
 pub(super) const MAX_REPETITIONS: usize = 8;
+
+/// Whether an error may be due to a row or a definition. The others are about the session, the
+/// transaction, the server or its limits.
+fn may_have_removable_cause(error: &SqlError) -> bool {
+    let others = ["08", "0A", "25", "40", "53", "54", "57", "58", "XX"];
+    !has_ended_wait(error) && !others.iter().any(|class| error.code.starts_with(class))
+}
+
+/// The relations that a statement writes, also in its WITH clause.
+fn targets(statement: &Dml) -> Vec<&QualifiedName> {
+    let (with, own) = match statement {
+        Dml::Query(query) => (&query.with, None),
+        Dml::Insert(insert) => (&insert.with, Some(&insert.table)),
+        Dml::Update(update) => (&update.with, Some(&update.table.name)),
+        Dml::Delete(delete) => (&delete.with, Some(&delete.table.name)),
+        Dml::Merge(merge) => (&merge.with, Some(&merge.table.name)),
+    };
+    let ctes = with.iter().flat_map(|with| &with.ctes);
+    let writing = ctes.filter(|cte| !matches!(cte.body, Dml::Query(_)));
+    writing.flat_map(|cte| targets(&cte.body)).chain(own).collect()
+}
+
+/// Notes the relations that the binder had reached when a statement failed. PostgreSQL would have
+/// locked them by then.
+#[cold]
+pub(super) fn note_relations(run: &ExecutionContext, env: &Env, body: Plannable<'_>, uses: &[Oid]) {
+    let written = match body {
+        Plannable::Dml(statement) => targets(statement),
+        _ => Vec::new(),
+    };
+    let relations = uses.iter().filter_map(|oid| env.catalog.object(*oid));
+    let locks = relations.map(|it| match written.iter().any(|name| name.name == it.name()) {
+        true => (it.oid(), LockMode::RowExclusive),
+        false => (it.oid(), LockMode::AccessShare),
+    });
+    run.note_definitions(locks, env);
+}
+
+/// The same for a statement that was bound earlier, and whose constants may not fit its columns.
+#[cold]
+pub(super) fn note_targets(frame: &Frame, body: Plannable<'_>, error: &SqlError) {
+    if let Plannable::Dml(statement) = body
+        && may_have_removable_cause(error)
+    {
+        let binder = frame.binder("");
+        let lock = |name| match binder.existing_relation(name) {
+            Ok(Found::Object(target)) => Some((target.oid(), LockMode::RowExclusive)),
+            Ok(Found::System(_)) | Err(_) => None,
+        };
+        let locks = targets(statement).into_iter().filter_map(lock);
+        frame.run.note_definitions(locks, &frame.env);
+    }
+}
 
 /// After a run of a statement, and before it locks its writes: waits for the removers of the
 /// obstacles that it has failed on, skipped or caught.
@@ -23,10 +82,7 @@ pub(super) async fn await_causes(
     is_shared: impl Fn(u32) -> bool,
 ) -> SqlResult<()> {
     match failure {
-        // Data exceptions, violations, CHECK OPTION and RAISE depend on the values of rows.
-        Some(error) if matches!(error.code.get(..2), Some("22" | "23" | "44" | "P0")) => {
-            Box::pin(run.await_removers(env, is_shared)).await
-        }
+        Some(error) if may_have_removable_cause(error) => Box::pin(run.await_removers(env, is_shared)).await,
         None if run.has_skipped(false) => Box::pin(run.await_skipped(env, is_shared)).await,
         _ => Ok(()),
     }
@@ -35,6 +91,22 @@ pub(super) async fn await_causes(
 impl TransactionState {
     pub(super) fn has_deferred_checks(&self) -> bool {
         self.scope.deferred.is_used_and(|checks| !checks.is_empty())
+    }
+
+    /// READ COMMITTED: waits for the changes of the definitions that a failed statement has noted.
+    /// Returns whether it is outdated.
+    pub(super) async fn await_definitions(
+        &self,
+        run: &ExecutionContext,
+        env: &Env,
+        error: &SqlError,
+    ) -> SqlResult<bool> {
+        if !self.is_read_committed() || !may_have_removable_cause(error) {
+            return Ok(false);
+        }
+        run.await_obstacles(env, |storage| self.is_open_to_others(storage))
+            .await?;
+        Ok(self.scope.held.is_outdated())
     }
 
     /// READ COMMITTED: [`await_causes`] for a statement that can restart.
@@ -59,6 +131,22 @@ impl TransactionState {
 }
 
 impl EngineSession {
+    /// [`TransactionState::await_definitions`] for a statement that has not begun to run. Returns
+    /// whether the transaction has a newer snapshot, in which it must be bound again.
+    pub(super) async fn finds_new_definitions(
+        &mut self,
+        run: &ExecutionContext,
+        env: &Env,
+        error: &SqlError,
+    ) -> SqlResult<bool> {
+        let open = self.open.as_ref().ok_or_else(no_transaction)?;
+        if run.attempt >= MAX_REPETITIONS || !open.await_definitions(run, env, error).await? {
+            return Ok(false);
+        }
+        let start = self.statement_start().await?;
+        self.restarts(start).await
+    }
+
     /// Ends a run of COPY or of deferred triggers: awaits the removers, and locks its writes.
     pub(super) async fn lock_after(&mut self, frame: &Frame, result: SqlResult<()>) -> SqlResult<()> {
         if let Some(open) = &self.open {

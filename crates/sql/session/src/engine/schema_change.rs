@@ -15,6 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::detaching::{concurrent_detachment, detachment};
 use super::frame::Frame;
+use super::removers::MAX_REPETITIONS;
 use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
 use super::utility::Issuer;
@@ -137,7 +138,7 @@ impl EngineSession {
     ) -> SqlResult<(Frame, Done)> {
         let (mut earlier, mut may_be_old) = (Effects::default(), self.open.is_some());
         let engine = self.engine.clone();
-        let mut has_waited = false;
+        let (mut has_waited, mut failures) = (false, 0);
         self.transaction().await?;
         loop {
             if changes_shared_record(&prepared.statement) {
@@ -154,6 +155,14 @@ impl EngineSession {
                 Err(violation) if violation.code.starts_with("23") && open.is_read_committed() => {
                     frame.run.want_only_causes();
                     Err(violation)
+                }
+                Err(error)
+                    if failures < MAX_REPETITIONS
+                        && Box::pin(open.await_definitions(&frame.run, &frame.env, &error)).await? =>
+                {
+                    failures += 1;
+                    frame.run.want_only_causes();
+                    Err(error)
                 }
                 Err(error) => {
                     // Writes of the failed attempt would stay if only the catalog grew.

@@ -240,6 +240,14 @@ impl EngineSession {
                 {
                     continue;
                 }
+                Err(error)
+                    if Box::pin(self.finds_new_definitions(&frame.run, &frame.env, &error)).await? =>
+                {
+                    self.block.group.restart();
+                    self.context.objects.take_notices();
+                    attempt += 1;
+                    continue;
+                }
                 Err(error) if self.was_just_described(prepared) => {
                     let error = changed_meanwhile(error);
                     let may_describe_again =

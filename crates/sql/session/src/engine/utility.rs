@@ -231,7 +231,14 @@ impl Issuer<'_> {
             let exact = parsed.iter().find(|found| found.source.start >= own.source.start);
             let given = frame.given_statement(exact.unwrap_or(own), prepare)?;
             let Frame { env, search_path, .. } = &frame;
-            infer(given, &prepare.statement, &env.catalog, &env.context, search_path)?.0
+            infer(
+                given,
+                &prepare.statement,
+                &env.catalog,
+                &env.context,
+                search_path,
+                &mut Vec::new(),
+            )?
         };
         frame.name_statement(&prepare.name, prepared)?;
         self.remember_statement(prepare.name.value.clone(), None);

@@ -15,6 +15,7 @@ use super::shared::{SharedTemplates, Templates};
 use super::{Plannable, StatementPlan};
 use crate::engine::client::{EngineSession, search_path_of};
 use crate::engine::frame::Frame;
+use crate::engine::removers::note_targets;
 use crate::syntax;
 
 /// How many prepared statements of a session keep plans, and how many each statement keeps.
@@ -280,7 +281,8 @@ impl EngineSession {
         frame: &Frame,
         body: Plannable<'_>,
     ) -> SqlResult<Arc<StatementPlan>> {
-        let presumed = self.presumed_plan(frame).await?;
+        let presumed = self.presumed_plan(frame).await;
+        let presumed = presumed.inspect_err(|error| note_targets(frame, body, error))?;
         let known = presumed.or_else(|| own_plan(&frame.prepared, |plan| plan.serves(frame)));
         let plan = match known {
             Some(plan) => plan,

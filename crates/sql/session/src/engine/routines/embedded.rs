@@ -18,6 +18,7 @@ use super::spi::Present;
 use crate::engine::describe::fields_of;
 use crate::engine::frame::Frame;
 use crate::engine::plans::{Destination, Plannable, StatementPlan, Validity, Variants};
+use crate::engine::removers::note_relations;
 use crate::engine::statistics::Shown;
 use crate::syntax;
 
@@ -232,7 +233,8 @@ pub(super) fn capture(
         .binder(&frame.prepared.statement.text)
         .checking(Checks::Names);
     binder.variables = Some(&recorder);
-    let query = body.bind(&mut binder)?;
+    let query = body.bind(&mut binder);
+    let query = query.inspect_err(|_| note_relations(&frame.run, &frame.env, body, &binder.uses))?;
     let bound = Bound {
         shapes: query
             .columns

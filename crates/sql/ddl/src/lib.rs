@@ -50,6 +50,7 @@ use std::sync::{Arc, Mutex};
 
 use meridian_sql_binder::Binder;
 use meridian_sql_executor::ExecutionContext;
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{self, Catalog, Object, PUBLIC, Schema, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
@@ -100,8 +101,9 @@ pub struct Ddl<'a> {
     changed: BTreeSet<Oid>,
     /// The objects whose definitions have only taken up new names. They need no lock or version.
     followers: BTreeSet<Oid>,
-    /// The relations that it has looked up by their names.
-    reached: Mutex<BTreeSet<Oid>>,
+    /// The relations that it has looked up by their names, each with a mode that conflicts with
+    /// the changes that could matter.
+    reached: Mutex<BTreeSet<(Oid, LockMode)>>,
     /// The table whose ALTER TABLE actions are running.
     altered: Option<Oid>,
     has_changed_database: bool,

@@ -7,8 +7,8 @@
 mod partitions;
 mod parts;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
 
 use meridian_sql_executor::{NEW_PARTITIONS, SchemaLock};
 use meridian_sql_ir::LockMode::{
@@ -139,8 +139,10 @@ impl Ddl<'_> {
         }
     }
 
-    pub(super) fn reached(&self) -> MutexGuard<'_, BTreeSet<Oid>> {
-        self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Remembers a relation for [`Self::note_causes`].
+    pub(crate) fn reach(&self, relation: Oid, mode: LockMode) {
+        let mut reached = self.reached.lock().unwrap_or_else(PoisonError::into_inner);
+        reached.insert((relation, mode));
     }
 
     /// Notes the relations whose open changes may remove the cause of an error. The modes stop no
@@ -154,8 +156,11 @@ impl Ddl<'_> {
             Share => (oid, LockMode::RowShare),
             _ => (oid, ShareUpdateExclusive),
         });
-        let reached = std::mem::take(&mut *self.reached());
-        let reached = reached.into_iter().map(|oid| (oid, AccessShare));
+        let reached = self
+            .reached
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         self.run.note_definitions(named.chain(reached), self.frame.env());
     }
 

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
 use meridian_sql_ir::privileges::{Privilege, Protected, denied, may, owns, refusal, require, require_owner};
 use meridian_sql_ir::system::Lookup;
@@ -132,7 +133,7 @@ impl Ddl<'_> {
 
     /// The relation with this name, which may be an index or a system relation.
     pub(super) fn relation_named(&self, name: &QualifiedName) -> SqlResult<Oid> {
-        names::relation(&self.lookup(), name).inspect(|oid| _ = self.reached().insert(*oid))
+        names::relation(&self.lookup(), name).inspect(|oid| self.reach(*oid, LockMode::AccessShare))
     }
 
     /// The type with this name.

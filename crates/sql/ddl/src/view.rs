@@ -2,6 +2,7 @@
 
 use meridian_sql_binder::deparse::format_type;
 use meridian_sql_binder::has_modifying_cte;
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::catalog::{Column, FIRST_OID, Object, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
@@ -98,7 +99,9 @@ impl Ddl<'_> {
         }
         let mut binder = self.definer();
         let defined = binder.define_query(query);
-        self.reached().extend(&binder.uses);
+        for relation in &binder.uses {
+            self.reach(*relation, LockMode::AccessShare);
+        }
         let (definition, bound) = defined?;
         if has_modifying_cte(query) {
             return Err(SqlError::no_feature(

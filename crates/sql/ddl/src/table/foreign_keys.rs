@@ -1,5 +1,6 @@
 //! Definitions of foreign keys.
 
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Action, ForeignKey, Table};
 use meridian_sql_ir::privileges::Privilege;
@@ -99,6 +100,8 @@ impl Ddl<'_> {
             return Err(SqlError::wrong_object(what));
         }
         self.require_references(parent, None)?;
+        // An open CREATE UNIQUE INDEX may be adding the referenced key.
+        self.reach(parent, LockMode::RowExclusive);
         // A table that refers to itself may have keys that are not in the catalog yet.
         match parent == table.oid {
             true => Ok(table.clone()),

@@ -115,6 +115,11 @@ async fn a_schema_change_that_fails_waits_for_its_relations() {
         (ADD_COLUMN, "CREATE TABLE s.x AS SELECT more FROM s.r", "42703"),
         (ADD_COLUMN, "DO 'BEGIN ALTER TABLE s.r DROP more; END'", "42703"),
         ("ALTER TABLE s.r DROP v", "ALTER TABLE s.r ADD v text", "42701"),
+        (
+            "CREATE UNIQUE INDEX ON s.r (n)",
+            "CREATE TABLE s.x (n int REFERENCES s.r (n))",
+            "42830",
+        ),
         (check, "ALTER TABLE s.f VALIDATE CONSTRAINT c", "42704"),
         (
             "DROP TABLE s.p1",

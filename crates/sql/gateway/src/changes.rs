@@ -9,8 +9,8 @@ use futures::{StreamExt, TryStreamExt};
 use meridian_client::{Client, Error, Key, KeyRange, Timestamp, Watch, WatchEvent, WatchOptions};
 use meridian_rpc::Transport;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
-use meridian_rpc::internal::{MeasureHoldsRequest, SlotHoldRequest};
-use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::internal::{MeasureHoldsRequest, SlotHoldRequest, StateRequest};
+use meridian_rpc::journals::{JournalNodes, journal_client};
 use meridian_rpc::network::Network;
 use meridian_rpc::timeout::answer_within;
 use meridian_sql::SqlResult;
@@ -79,11 +79,28 @@ impl fmt::Debug for Journals {
 }
 
 impl Journals {
-    fn clients(&self) -> Vec<(NodeName, CommitLogClient<Transport>)> {
+    fn nodes(&self) -> Vec<NodeName> {
         let map = self.network.map().borrow().clone();
-        let nodes = JournalNodes::new(&self.network, self.founders.clone()).all(&map);
+        JournalNodes::new(&self.network, self.founders.clone()).all(&map)
+    }
+
+    fn clients(&self) -> Vec<(NodeName, CommitLogClient<Transport>)> {
         let client = |node: &NodeName| (node.clone(), CommitLogClient::new(self.network.transport(node)));
-        nodes.iter().map(client).collect()
+        self.nodes().iter().map(client).collect()
+    }
+
+    /// The timestamp of the cluster's newest commit, if all of them answer.
+    pub(crate) async fn last_commit(&self) -> Option<u64> {
+        let mut calls = Vec::new();
+        for node in self.nodes() {
+            let mut client = journal_client(&self.network, &node);
+            calls.push(async move {
+                answer_within(REPORT_TIMEOUT, &node, client.state(StateRequest::default())).await
+            });
+        }
+        let states: Vec<_> = join_all(calls).await.into_iter().collect::<Option<_>>()?;
+        let streams = states.iter().flat_map(|state| &state.streams);
+        streams.map(|stream| stream.last_commit).max()
     }
 
     /// Tells all of them. One that misses it goes by an earlier report.

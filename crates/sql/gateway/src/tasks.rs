@@ -245,16 +245,23 @@ impl Tasks {
             Kind::Removals => self.engines.apply_removals().await,
             Kind::RoleLimits => self.engines.publish_role_sessions().await,
             Kind::Roles => self.engines.follow_roles(job).await,
-            Kind::SlotChecks => self.engines.check_slots().await,
+            Kind::SlotChecks => self.engines.check_slots(job).await,
             Kind::SlotReports => self.report_slots(job).await,
-            Kind::WalHead => self.engines.advance_wal_head().await,
+            Kind::WalHead => {
+                let last_commit = match &self.journals {
+                    Some(journals) => journals.last_commit().await,
+                    None => None,
+                };
+                self.engines.advance_wal_head(last_commit).await
+            }
             kind => unreachable!("{kind:?} is not among the jobs of the node"),
         }
     }
 
     async fn report_slots(&self, job: &Job) -> SqlResult<()> {
         let (report, commits) = &mut *self.slot_report.lock().await;
-        if commits.take() || report.as_ref().is_none_or(|hold| !hold.is_complete) {
+        let is_outdated = commits.take() || report.as_ref().is_none_or(|hold| !hold.is_complete);
+        if is_outdated {
             // A failed read must not leave the old report behind.
             *report = None;
             *report = self.engines.needed_by_slots().await?;
@@ -264,14 +271,20 @@ impl Tasks {
             job.wake();
             return Ok(());
         };
+        let has_valid_slots = !hold.valid_slots.is_empty();
+        let mut needs_check = is_outdated && (has_valid_slots || !hold.lost_slots.is_empty());
         if let Some(journals) = &self.journals {
             journals.report(hold.clone()).await;
+            // The trimming of the journal is no event. Asking its nodes wakes no range.
+            if has_valid_slots && !needs_check {
+                let holds = journals.holds(hold.valid_slots.values().copied().collect()).await;
+                needs_check = holds.iter().any(|hold| hold.safe_bytes == 0);
+            }
         }
-        if !hold.valid_slots.is_empty() {
+        if is_outdated && has_valid_slots {
             self.engines.jobs().of_node(Kind::WalHead).wake();
         }
-        // The end of a session, or the trimming of the journal, is no event.
-        if !hold.valid_slots.is_empty() || !hold.lost_slots.is_empty() {
+        if needs_check {
             self.engines.jobs().of_node(Kind::SlotChecks).wake();
         }
         if !hold.is_complete {

@@ -2,22 +2,27 @@
 //!
 //! It is valid while a slot is, since only then the journal keeps what follows it. The commit that
 //! creates the first valid slot writes it anew. Its value is the format (1) and the anchor.
+//!
+//! Storing it is a commit too, which must not cause the next one, or no cluster would rest.
 
 use std::pin::pin;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Store, Transaction};
+use meridian_sql_ir::store::{Attempts, Store, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::stored::{change, change_key};
+use super::stored::ATTEMPTS;
 use super::{Anchor, Listing, Slot, Slots, WalReader, present};
 
 const FORMAT: u8 = 1;
-/// A younger head was just advanced by another node.
+/// A younger head was just advanced by another node, whose job runs again after that commit.
 const FRESH_NANOS: u64 = 5_000_000_000;
+/// The jobs of all nodes have seen a commit after so long. If they run later without another one,
+/// readers have filled the journal with leases, which the slots must pass too.
+const NOTICED_NANOS: u64 = 60_000_000_000;
 /// After so long, the head is stored as far as it has come.
 const ADVANCE_TIMEOUT_MS: u64 = 60_000;
 
@@ -100,7 +105,9 @@ impl Slots {
 
 /// Moves the head to the present, and with it the slots that have confirmed every event, so that
 /// they do not hold the journal back. After an upgrade, it begins the counting.
-pub async fn advance_head(store: &dyn Store) -> SqlResult<()> {
+///
+/// `last_commit`: the timestamp of the cluster's newest commit, if that is known.
+pub async fn advance_head(store: &dyn Store, last_commit: Option<u64>) -> SqlResult<()> {
     let Some(listing) = Listing::records(store).await? else {
         return Ok(());
     };
@@ -109,31 +116,67 @@ pub async fn advance_head(store: &dyn Store) -> SqlResult<()> {
     if is_fresh || !listing.may_count || listing.valid().next().is_none() {
         return Ok(());
     }
-    let head = match listing.latest() {
-        None => Anchor::timed(now),
-        Some(latest) => match count(store, latest, now).await {
-            Err(error) if error.code == state::SNAPSHOT_TOO_OLD => return listing.mark_all_lost(store).await,
-            counted => counted?,
-        },
+    let next = match listing.latest() {
+        Some(latest) => next_head(store, latest, last_commit, now).await,
+        None => Ok(Some(Anchor::timed(now))),
     };
-    let replace = |old: Option<Bytes>| -> SqlResult<Option<Bytes>> {
-        let is_unchanged = old == listing.head.map(encode);
-        Ok(if is_unchanged { Some(encode(head)) } else { old })
-    };
-    change_key(store, keys::wal_head(), &replace).await?;
-    for slot in &listing.slots {
-        if slot.is_lost || Some(slot.confirmed) != head.counted {
-            continue;
-        }
-        let follow = |mut old: Option<Slot>| -> SqlResult<Option<Slot>> {
-            if let Some(old) = old.as_mut().filter(|old| old.confirmed == slot.confirmed) {
-                old.restart = old.restart.max(head);
-            }
-            Ok(old)
-        };
-        change(store, &slot.name, &follow).await?;
+    match next {
+        Ok(Some(head)) => replace_head(store, listing.head, head).await,
+        Ok(None) => Ok(()),
+        Err(error) if error.code == state::SNAPSHOT_TOO_OLD => listing.mark_all_lost(store).await,
+        Err(error) => Err(error),
     }
-    Ok(())
+}
+
+/// The anchor of the present. `None`: nothing but the head was committed since it was counted.
+async fn next_head(
+    store: &dyn Store,
+    latest: Anchor,
+    last_commit: Option<u64>,
+    now: u64,
+) -> SqlResult<Option<Anchor>> {
+    let may_be_own = |at: &u64| *at < latest.at + FRESH_NANOS && now < at + NOTICED_NANOS;
+    if let Some(last_commit) = last_commit.filter(may_be_own) {
+        let mut reader = WalReader::new(store, latest);
+        while reader.anchor.at <= last_commit {
+            match reader.step().await? {
+                // The log has only events and heads.
+                Some(commit) if commit.timestamp == last_commit && commit.events.is_empty() => {
+                    return Ok(None);
+                }
+                Some(_) => break,
+                None => {}
+            }
+        }
+    }
+    count(store, latest, now).await.map(Some)
+}
+
+/// Stores the head and the slots that follow it in one commit, unless it is no longer `old`.
+async fn replace_head(store: &dyn Store, old: Option<Anchor>, head: Anchor) -> SqlResult<()> {
+    let mut attempts = Attempts::at_most(ATTEMPTS);
+    loop {
+        // Dropping it rolls it back.
+        let txn = store.begin(attempts.begin).await?;
+        let listing = Listing::read(&*txn).await?;
+        if listing.head != old {
+            return Ok(());
+        }
+        txn.put(keys::wal_head(), encode(head)).await?;
+        for slot in listing.valid() {
+            if Some(slot.confirmed) == head.counted && slot.restart < head {
+                let following = Slot {
+                    restart: head,
+                    ..slot.clone()
+                };
+                txn.put(keys::slot(&slot.name), following.encode()).await?;
+            }
+        }
+        match txn.commit().await {
+            Err(error) if attempts.retry_after(&error) => {}
+            result => return result,
+        }
+    }
 }
 
 /// Counts up to the timestamp `to`, or as far as time allows.

@@ -13,7 +13,7 @@ use meridian_types::LockEntry;
 use super::{Anchor, Slot, head};
 
 /// How often a change is tried under conflicts on the same key.
-const ATTEMPTS: usize = 100;
+pub(super) const ATTEMPTS: usize = 100;
 
 /// A read-only transaction that sees all acknowledged commits, and its snapshot.
 pub async fn present(store: &dyn Store) -> SqlResult<(Box<dyn Transaction>, u64)> {
@@ -38,11 +38,7 @@ pub async fn system_identifier(store: &dyn Store) -> SqlResult<String> {
 /// Gives the new state for the old one. `None`: it does not exist.
 type Decide<'a, T> = &'a (dyn Fn(Option<T>) -> SqlResult<Option<T>> + Sync);
 
-pub(super) async fn change_key(
-    store: &dyn Store,
-    key: Bytes,
-    decide: Decide<'_, Bytes>,
-) -> SqlResult<Option<Bytes>> {
+async fn change_key(store: &dyn Store, key: Bytes, decide: Decide<'_, Bytes>) -> SqlResult<Option<Bytes>> {
     let mut attempts = Attempts::at_most(ATTEMPTS);
     loop {
         // Dropping it rolls it back.

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod claims;
+mod slots;
 mod waits;
 
 use std::future::pending;

@@ -29,10 +29,15 @@ impl Engine {
                 txn.rollback().await;
                 return cleared;
             };
-            self.jobs.garbage.wake();
+            // An older mark waits only for a slot, whose progress is a commit.
+            if marks.iter().any(|(_, value)| !is_obsolete(value, None, now)) {
+                self.jobs.garbage.wake();
+            }
             from = [last.as_ref(), &[0]].concat().into();
             self.advance_marks(&*txn, &marks, now).await?;
-            try_commit(&*txn).await?;
+            if !try_commit(&*txn).await? {
+                self.jobs.garbage.wake();
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! The positions of changes: each has its own, which counts bytes and never changes.
 
+use std::time::Duration;
+
 use futures::{StreamExt, stream};
 use meridian_client::Key;
 use meridian_sql::catalog::keys;
@@ -147,7 +149,9 @@ async fn positions_from_before_the_counting_stay_valid() {
     rows(&sql, "INSERT INTO t VALUES (3), (4)").await;
     let timed = polled(&sql, "peek", "NULL, NULL").await;
 
-    advance_head(&ClientStore::new(server.store())).await.unwrap();
+    advance_head(&ClientStore::new(server.store()), None)
+        .await
+        .unwrap();
     rows(&sql, "INSERT INTO t VALUES (5)").await;
     let all = polled(&sql, "peek", "NULL, NULL").await;
     assert!(all.len() == 11 && all.is_sorted_by(|a, b| a.1 < b.1), "{all:?}");
@@ -167,7 +171,8 @@ async fn positions_from_before_the_counting_stay_valid() {
 }
 
 #[tokio::test]
-async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head() {
+async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head_unless_only_that_was_committed()
+{
     let (server, _) = Server::with_engine(Options::default()).await;
     let client = server.store();
     let anchor = b"\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\x01\0";
@@ -176,7 +181,7 @@ async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head() {
     for (key, value) in [(keys::slot("s"), slot), (keys::wal_head(), head)] {
         overwrite(&client, &Key(key), &value).await;
     }
-    let store = ClientStore::new(client);
+    let store = ClientStore::new(client.clone());
     let before = Listing::records(&store).await.unwrap().unwrap();
     assert_eq!(
         before.slots[0].restart,
@@ -185,10 +190,27 @@ async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head() {
             counted: Some(256)
         }
     );
-    advance_head(&store).await.unwrap();
+    advance_head(&store, None).await.unwrap();
     let after = Listing::records(&store).await.unwrap().unwrap();
     assert!(after.slots[0].restart.at > before.snapshot);
     assert_eq!(number(&server.connect().await, CURRENT).await, 256);
+
+    let unrelated = client.put("unrelated", "").await.unwrap().timestamp.0;
+    let mut log = WalReader::new(&store, after.slots[0].restart);
+    let of_head = loop {
+        if let Some(commit) = log.step().await.unwrap() {
+            break commit.timestamp;
+        }
+    };
+    let listing = async || Listing::records(&store).await.unwrap().unwrap();
+    // A younger head stays in any case.
+    while listing().await.snapshot < of_head + 5_000_000_000 {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+    advance_head(&store, Some(of_head)).await.unwrap();
+    assert_eq!(listing().await.slots, after.slots);
+    advance_head(&store, Some(unrelated)).await.unwrap();
+    assert!(listing().await.slots[0].restart.at > unrelated);
 }
 
 #[tokio::test]

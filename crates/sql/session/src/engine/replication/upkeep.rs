@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
 use meridian_sql_ir::records::load_range;
 use meridian_sql_ir::store::{Begin, Store};
+use meridian_sql_jobs::Job;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
@@ -74,19 +75,24 @@ impl Engines {
         })
     }
 
-    /// Stores the current LSN. Must be called every few seconds while there are slots.
-    pub fn advance_wal_head(&self) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(advance_head(&*self.first.store))
+    /// Stores the current LSN. Must be called after commits while there are slots. `last_commit`:
+    /// the timestamp of the cluster's newest one, if that is known.
+    pub fn advance_wal_head(&self, last_commit: Option<u64>) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(advance_head(&*self.first.store, last_commit))
     }
 
     /// Deletes the records of slots that have ended, and marks those whose changes are gone, so
     /// that neither hold the journal back.
-    pub fn check_slots(&self) -> BoxFuture<'_, SqlResult<()>> {
+    pub fn check_slots<'a>(&'a self, job: &'a Job) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
             let store = &*self.first.store;
             let Some(listing) = Listing::with_users(store).await? else {
                 return Ok(());
             };
+            // The end of a temporary slot's session is no event.
+            if listing.slots.iter().any(|slot| slot.owner.is_some()) {
+                job.wake();
+            }
             let slots = listing.slots.iter().cloned();
             let (mut existing, ended): (Vec<Slot>, Vec<Slot>) = slots.partition(|slot| listing.exists(slot));
             remove_ended(store, ended).await?;

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
+use meridian_client::fake::FakeCluster;
+use meridian_client::{Builder, Timestamp};
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines, Options};
+use meridian_sql::execute::slots::present;
 use meridian_sql::jobs::Kind;
 use meridian_sql::peers::{Peer, Peers};
 use meridian_sql::store::{Begin, Store, Transaction};
@@ -91,6 +95,30 @@ async fn an_idle_worker_reads_nothing_until_the_job_of_its_node_has_run() {
     let job = node.jobs().of_node(Kind::Subscriptions);
     job.run(Box::pin(ready(Ok(())))).await;
     work.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn an_idle_worker_pins_no_snapshot() {
+    let (cluster, publisher) = (FakeCluster::new(), Publisher::start().await);
+    let client = cluster.client_with(Builder::default().changes_tables());
+    let own = subscriber(ClientStore::new(client.clone()), None);
+    run(&own, TABLES).await;
+    run(&own, &publisher.subscription("copy_data = false")).await;
+    let node = Engines::new(own);
+    let work = tokio::spawn(node.due_subscriptions().await.unwrap().remove(0).work);
+    publisher.answer_pings(1, LATER).await;
+
+    // A client pins its oldest snapshot, when that is a minute old.
+    let (_later, snapshot) = present(&ClientStore::new(client)).await.unwrap();
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(70)).await;
+    tokio::time::resume();
+    for _ in (0..30).take_while(|_| cluster.pins() != [Timestamp(snapshot)]) {
+        publisher.answer_pings(1, LATER).await;
+    }
+    assert_eq!(cluster.pins(), [Timestamp(snapshot)]);
+    assert!(!work.is_finished());
+    work.abort();
 }
 
 #[tokio::test]

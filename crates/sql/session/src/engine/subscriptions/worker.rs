@@ -278,6 +278,8 @@ impl Worker {
             let copies = self.subscription.copies(&*txn).await?;
             let catalog = session.transaction().await?.catalog.clone();
             session.undo().await;
+            // Even after its rollback, it would pin its snapshot for as long as the stream lasts.
+            drop(txn);
             self.check_gap(&position, confirmed)?;
             self.position.store(position.lsn, Relaxed);
             let mut missing = self.subscription.tables.clone();

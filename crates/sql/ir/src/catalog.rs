@@ -141,6 +141,12 @@ pub struct Catalog {
     overlay: overlay::Overlay,
 }
 
+/// A text that follows all names which begin like this.
+fn last_name_from(prefix: &str) -> String {
+    // No name is as long as 16 of these characters.
+    prefix.chars().chain([char::MAX; 16]).collect()
+}
+
 impl Catalog {
     /// A catalog with these objects and the built-in schemas.
     pub fn new(version: u64, objects: impl IntoIterator<Item = Object>) -> Self {
@@ -462,11 +468,20 @@ impl Catalog {
 
     /// The relations of all schemas whose names begin like this.
     pub fn relations_from(&self, prefix: &str) -> Vec<Oid> {
-        // No name is as long as 16 of these characters.
-        let last = prefix.chars().chain([char::MAX; 16]).collect();
         let first = Term::Relation(prefix.to_owned(), Oid(0));
-        self.contents
-            .search(Search::between(first, Term::Relation(last, LAST_OID)))
+        let last = Term::Relation(last_name_from(prefix), LAST_OID);
+        self.contents.search(Search::between(first, last))
+    }
+
+    /// The routines and operators of all schemas whose names begin like this.
+    pub fn routines_from(&self, prefix: &str) -> Vec<Oid> {
+        let [first, last] = [prefix.to_owned(), last_name_from(prefix)].map(Term::Routine);
+        self.contents.search(Search::between(first, last))
+    }
+
+    /// The relations that have a trigger or a policy with this name.
+    pub fn part_holders(&self, name: &str) -> Vec<Oid> {
+        self.contents.search(Search::of(Term::Part(name.to_owned())))
     }
 
     /// The object that has this OID, or an index, a constraint or another part with it.

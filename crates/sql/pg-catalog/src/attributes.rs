@@ -12,8 +12,9 @@ use crate::collations::collation_of;
 use crate::declare::{NO_OID, NULL, relation};
 use crate::indexes::key_expressions;
 use crate::keys;
+use crate::parts::Part;
 use crate::types::Layout;
-use crate::{dependencies, expressions, partitions};
+use crate::{expressions, partitions};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -50,7 +51,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_attrdef = 2604, keys = &[keys::oid("adrelid"), keys::oid_or_default("oid")];
         |env, scope| for (object, column, text) in defaults(env, scope);
-        oid: oid = dependencies::part_oid(object.oid(), column.id),
+        oid: oid = Part::Default.oid(&env.catalog, object.oid(), column.id),
         adrelid: oid = object.oid(),
         adnum: int2 = column.id,
         adbin: text = node_tree(column, text),

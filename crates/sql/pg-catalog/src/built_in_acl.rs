@@ -11,7 +11,7 @@ use meridian_sql_ir::function::{Descriptor, FunctionId};
 use meridian_sql_ir::privileges::built_in::BuiltIn;
 use meridian_sql_ir::privileges::inquiry::bootstrap_user;
 use meridian_sql_ir::privileges::{Privilege, Protected};
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::acl::shown;
@@ -113,7 +113,8 @@ fn initial_lists(env: &Env) -> Vec<(Oid, Oid, Vec<String>)> {
     if env.catalog.built_in_grants().is_none() {
         return all;
     }
-    let functions = procedures::built_in(env)
+    let functions = procedures::built_in(env, &Scope::ALL)
+        .into_iter()
         .filter_map(|found| Some((PG_PROC, found.oid, BuiltIn::Function(found.built_in?))));
     let relations = builtins()
         .relations()

@@ -16,7 +16,7 @@ use crate::arguments::{int_at, is_true_at, oid_at, text_or_null};
 use crate::declare::{NO_OID, NO_XID, NULL, relation};
 use crate::keys;
 use crate::roles::shown_owner;
-use crate::{acl, built_in_acl, builtins, dependencies, names, partitions, views};
+use crate::{acl, built_in_acl, builtins, names, partitions, parts, views};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -29,7 +29,8 @@ pub(super) static RELATIONS: &[Relation] = &[
             if is_system(schema) { built_in_acl::of_schema(env, schema) } else { acl::of_object(env, schema) },
     },
     relation! {
-        PG_CATALOG.pg_class = 1259, keys = &[keys::oid("oid"), keys::name("relname")];
+        PG_CATALOG.pg_class = 1259,
+            keys = &[keys::oid("oid"), keys::name("relname"), keys::oid_or_none("reltype")];
         |env, scope| for class in all(env, scope);
         oid: oid = class.oid,
         relname: name = class.name,
@@ -348,7 +349,7 @@ impl<'a> Entry<'a> {
         match self.source {
             _ if self.is_partitioned() => NO_OID,
             Source::Table(table) => Oid(table.storage),
-            Source::Index(table, index) => dependencies::part_oid(Oid(table.storage), index.id),
+            Source::Index(table, index) => parts::home(Oid(table.storage), index.id),
             Source::Sequence(sequence) => Oid(sequence.generation).max(self.oid),
             Source::View(_) | Source::Composite(_) | Source::System(_) => NO_OID,
         }

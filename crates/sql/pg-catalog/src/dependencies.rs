@@ -18,7 +18,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 pub use self::graph::{Graph, may_name_type};
 pub use self::partitions::inherited_from;
 pub use self::target::Target;
-pub(super) use self::target::{PG_CLASS, constraint_name, part_oid, part_owners};
+pub(super) use self::target::{PG_CLASS, constraint_name};
 use crate::arguments::{int_at, oid_at, text_or_null};
 use crate::declare::relation;
 use crate::keys;
@@ -94,7 +94,7 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
         )
         .chain(extension_types(env))
         .chain(super::members::dependencies(&env.catalog, scope))
-        .chain(super::publications::dependencies(&env.catalog))
+        .chain(super::publications::dependencies(&env.catalog, scope))
         .chain(super::text_search::members_of_unaccent(env))
 }
 

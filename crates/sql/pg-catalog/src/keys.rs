@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object, PG_CATALOG, Table};
+use meridian_sql_ir::privileges::inquiry::hashed_role_oid;
 use meridian_sql_ir::system::{Key, Scope, Wanted};
-use meridian_sql_types::Oid;
 use meridian_sql_types::types::text::MAX_NAME_BYTES;
+use meridian_sql_types::{Datum, Oid};
 
-use crate::builtins;
-use crate::dependencies::part_owners;
+use crate::parts::Part;
+use crate::{builtins, operators, procedures};
 
 const fn cheap(column: &'static str, scope: fn(&Catalog, &Wanted) -> Scope) -> Key {
     Key {
@@ -36,8 +37,17 @@ pub const fn oid(column: &'static str) -> Key {
 /// The same, or the OID of one of its defaults.
 pub(super) const fn oid_or_default(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
-        let of = |oid| owners(catalog, oid).chain(part_owners(catalog, oid));
+        let holder = |oid| Some(Part::Default.find(catalog, oid)?.0);
+        let of = |oid| owners(catalog, oid).chain(holder(oid));
         wanted.oids().flat_map(of).collect()
+    })
+}
+
+/// The OID of one of its labels.
+pub(super) const fn label_oid(column: &'static str) -> Key {
+    cheap(column, |catalog, wanted| {
+        let labels = wanted.oids().filter_map(|oid| Part::Label.find(catalog, oid));
+        labels.map(|(object, _)| object).collect()
     })
 }
 
@@ -74,6 +84,50 @@ pub(super) const fn type_name(column: &'static str) -> Key {
         });
         let types = names.flat_map(|name| catalog.types_named(name));
         types.flat_map(|ty| owners(catalog, ty)).collect()
+    })
+}
+
+/// The name of that routine or operator, which may be built in.
+pub(super) const fn routine_name(column: &'static str) -> Key {
+    cheap(column, |catalog, wanted| {
+        let built_in = procedures::members().iter().chain(operators::members());
+        let built_in = built_in.filter(|member| wanted.has_name(member.function.name));
+        let oids = built_in.map(|member| Oid(member.function.id.0));
+        oids.chain(wanted.routines(catalog)).collect()
+    })
+}
+
+/// The specific name of that routine, which ends with its OID.
+pub(super) const fn specific_name(column: &'static str) -> Key {
+    cheap(column, |_, wanted| {
+        let Wanted::Values(_, names) = wanted else {
+            return Scope::ALL;
+        };
+        let numbers = names
+            .iter()
+            .filter_map(|name| name.rsplit('_').next()?.parse().ok());
+        numbers.map(Oid).collect()
+    })
+}
+
+/// The name of one of its triggers or policies.
+pub(super) const fn part_name(column: &'static str) -> Key {
+    costly(column, |catalog, wanted| match wanted {
+        Wanted::Values(_, names) => names.iter().flat_map(|name| catalog.part_holders(name)).collect(),
+        Wanted::Prefix(_) => Scope::ALL,
+    })
+}
+
+/// The OID of a role that it names, and that is not built in.
+pub(super) const fn role_oid(column: &'static str) -> Key {
+    costly(column, |catalog, wanted| {
+        // The tables of `pg_catalog` show the privileges of the snapshot.
+        let of_snapshot = catalog.without_overlay();
+        let catalog = of_snapshot.as_deref().unwrap_or(catalog);
+        let roles = catalog.owners().chain(catalog.grantees());
+        let roles = roles.filter(|name| wanted.has(&Datum::Oid(hashed_role_oid(name))));
+        let objects = roles.flat_map(|name| catalog.objects_naming(name));
+        objects.map(Object::oid).collect()
     })
 }
 

@@ -37,6 +37,7 @@ mod members;
 pub mod names;
 mod operators;
 mod partitions;
+mod parts;
 pub mod policies;
 mod procedures;
 mod progress;

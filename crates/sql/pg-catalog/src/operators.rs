@@ -1,5 +1,6 @@
 //! The operators of the registry, and those of users.
 
+use std::cell::LazyCell;
 use std::sync::LazyLock;
 
 use meridian_sql_functions::extensions;
@@ -8,18 +9,21 @@ use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Comparison, Descriptor};
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
 
 use crate::declare::{NO_OID, relation};
 use crate::members::Member;
 use crate::roles::owner_oid;
-use crate::{builtins, names, procedures, search_path};
+use crate::{builtins, keys, names, procedures, search_path};
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
-    PG_CATALOG.pg_operator = 2617;
-    |env| for operator in members().iter().filter_map(|it| Entry::built_in(env, it)).chain(of_users(env));
+    PG_CATALOG.pg_operator = 2617, keys = &[keys::oid("oid"), keys::routine_name("oprname")];
+    |env, scope| for operator in members().iter()
+        .filter(|it| scope.has(Oid(it.function.id.0)))
+        .filter_map(|it| Entry::built_in(env, it))
+        .chain(of_users(env, scope));
     oid: oid = operator.oid,
     oprname: name = operator.name,
     oprnamespace: oid = operator.schema,
@@ -86,13 +90,16 @@ fn negator(operator: &Operator) -> Option<&str> {
     operator.negator.as_deref()
 }
 
-fn of_users(env: &Env) -> Vec<Entry<'_>> {
-    let routines = env.catalog.routines();
-    let all: Vec<(&Routine, &Operator)> = routines
-        .filter_map(|found| Some((&**found, found.as_operator()?)))
-        .collect();
+fn of_users<'a>(env: &'a Env, scope: &Scope) -> Vec<Entry<'a>> {
+    let within = |scope: &Scope| -> Vec<(&'a Routine, &'a Operator)> {
+        let routines = scope.routines(&env.catalog);
+        routines
+            .filter_map(|found| Some((&**found, found.as_operator()?)))
+            .collect()
+    };
+    let all = LazyCell::new(|| within(&Scope::ALL));
     let mut entries = Vec::new();
-    for &(routine, operator) in &all {
+    for (routine, operator) in within(scope) {
         // It is enough that one of the two names the other.
         let linked = |link: fn(&Operator) -> Option<&str>, operands: &[Oid]| {
             let found = all.iter().find(|(other, its)| {

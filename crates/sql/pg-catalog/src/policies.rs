@@ -16,7 +16,8 @@ use super::{keys, names, search_path};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_policy = 3256, keys = &[keys::oid("polrelid"), keys::oid("oid")];
+        PG_CATALOG.pg_policy = 3256,
+            keys = &[keys::oid("polrelid"), keys::oid("oid"), keys::part_name("polname")];
         |env, scope| for (table, policy) in all(env, scope);
         oid: oid = policy.oid,
         polname: name = &policy.name,
@@ -28,7 +29,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         polwithcheck: text = policy.check.as_ref(),
     },
     relation! {
-        PG_CATALOG.pg_policies = 12018, keys = &[keys::name("tablename")];
+        PG_CATALOG.pg_policies = 12018, keys = &[keys::name("tablename"), keys::part_name("policyname")];
         |env, scope| for (table, policy) in all(env, scope);
         schemaname: name = env.catalog.schema_name(table.schema),
         tablename: name = &table.name,

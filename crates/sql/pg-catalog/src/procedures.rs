@@ -11,7 +11,7 @@ use meridian_sql_ir::catalog::{PG_CATALOG, Routine, operator_classes};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Volatility};
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use self::listed::{C, INTERNAL, PLPGSQL, SQL};
@@ -21,12 +21,12 @@ use crate::declare::{NO_OID, NULL, relation};
 use crate::members::Member;
 use crate::names::quoted;
 use crate::roles::owner_oid;
-use crate::{acl, builtins, names, routines};
+use crate::{acl, builtins, keys, names, routines};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_proc = 1255;
-        |env| for function in listed(env);
+        PG_CATALOG.pg_proc = 1255, keys = &[keys::oid("oid"), keys::routine_name("proname")];
+        |env, scope| for function in listed(env, scope);
         oid: oid = function.oid,
         proname: name = function.name,
         pronamespace: oid = function.schema,
@@ -61,7 +61,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_aggregate = 2600;
-        |env| for function in listed(env).filter(|function| function.kind == "a");
+        |env| for function in listed(env, &Scope::ALL).filter(|function| function.kind == "a");
         aggfnoid: regproc = function.oid,
         aggkind: char = if function.built_in.is_some_and(|it| it.is_ordered_set) { "o" } else { "n" },
         aggnumdirectargs: int2 =
@@ -222,19 +222,21 @@ pub fn all() -> impl Iterator<Item = &'static Descriptor> {
     always.map(|member| member.function)
 }
 
-/// Those that a database has.
-pub(super) fn built_in(env: &Env) -> impl Iterator<Item = Listed<'_>> {
+/// Those that a database has within a scope.
+pub(super) fn built_in<'a>(env: &'a Env, scope: &Scope) -> Vec<Listed<'a>> {
     let all = members()
         .iter()
-        .filter(|member| member.function.is_listed_in(&env.catalog));
+        .filter(|member| scope.has(Oid(member.function.id.0)) && member.function.is_listed_in(&env.catalog));
     all.filter_map(|member| Some(Listed::of_built_in(member.function, member.schema(&env.catalog)?)))
+        .collect()
 }
 
 /// Those and the routines of users.
-pub(super) fn listed(env: &Env) -> impl Iterator<Item = Listed<'_>> {
-    let routines = env.catalog.routines();
+pub(super) fn listed<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Listed<'a>> + use<'a> {
+    let routines = scope.routines(&env.catalog);
     let routines = routines.filter(|found| found.notation.is_none());
-    built_in(env).chain(routines.map(|found| Listed::of_routine(found)))
+    let built_in = built_in(env, scope).into_iter();
+    built_in.chain(routines.map(|found| Listed::of_routine(found)))
 }
 
 fn find<'a>(env: &'a Env, args: &[Datum]) -> Option<Listed<'a>> {

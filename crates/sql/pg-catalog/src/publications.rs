@@ -8,15 +8,15 @@ use meridian_sql_ir::catalog::{
 };
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::arguments::{oid_at, rows_of, text_at, text_or_null};
 use super::declare::{List, Value, relation};
 use super::dependencies::{Address, Target};
-use super::expressions;
 use super::roles::owner_oid;
 use super::views::inspector;
+use super::{expressions, keys};
 
 pub(super) const PG_PUBLICATION: Oid = Oid(6104);
 pub(super) const PG_PUBLICATION_REL: Oid = Oid(6106);
@@ -39,14 +39,14 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_publication_namespace = PG_PUBLICATION_NAMESPACE.0;
-        |env| for member in members(&env.catalog, PG_PUBLICATION_NAMESPACE);
+        |env| for member in members(&env.catalog, &Scope::ALL, PG_PUBLICATION_NAMESPACE);
         oid: oid = member.oid,
         pnpubid: oid = member.publication.oid,
         pnnspid: oid = member.object,
     },
     relation! {
-        PG_CATALOG.pg_publication_rel = PG_PUBLICATION_REL.0;
-        |env| for member in members(&env.catalog, PG_PUBLICATION_REL);
+        PG_CATALOG.pg_publication_rel = PG_PUBLICATION_REL.0, keys = &[keys::oid("prrelid")];
+        |env, scope| for member in members(&env.catalog, scope, PG_PUBLICATION_REL);
         oid: oid = member.oid,
         prpubid: oid = member.publication.oid,
         prrelid: oid = member.object,
@@ -54,8 +54,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         prattrs: int2vector = column_list(member.publication.selection(member.object)),
     },
     relation! {
-        PG_CATALOG.pg_publication_tables = 12068;
-        |env| for (publication, table) in included(&env.catalog);
+        PG_CATALOG.pg_publication_tables = 12068, keys = &[keys::name("tablename")];
+        |env, scope| for (publication, table) in included(&env.catalog, scope);
         pubname: name = &publication.name,
         schemaname: name = env.catalog.schema_name(table.schema),
         tablename: name = &table.name,
@@ -103,8 +103,9 @@ struct Member<'a> {
     object: Oid,
 }
 
-/// The members that the system relation `class` lists.
-fn members(catalog: &Catalog, class: Oid) -> Vec<Member<'_>> {
+/// The members that the system relation `class` lists, if the scope has them, their objects or
+/// their publications.
+fn members<'a>(catalog: &'a Catalog, scope: &Scope, class: Oid) -> Vec<Member<'a>> {
     let class_of = |object: &Object| match object {
         Object::Schema(_) => PG_PUBLICATION_NAMESPACE,
         _ => PG_PUBLICATION_REL,
@@ -112,9 +113,12 @@ fn members(catalog: &Catalog, class: Oid) -> Vec<Member<'_>> {
     let mut all = Vec::new();
     for publication in catalog.publications() {
         for (object, oid) in &publication.members {
-            if catalog
-                .object(*object)
-                .is_some_and(|found| class_of(found) == class)
+            if [*object, *oid, publication.oid]
+                .into_iter()
+                .any(|oid| scope.has(oid))
+                && catalog
+                    .object(*object)
+                    .is_some_and(|found| class_of(found) == class)
             {
                 all.push(Member {
                     oid: *oid,
@@ -128,11 +132,18 @@ fn members(catalog: &Catalog, class: Oid) -> Vec<Member<'_>> {
 }
 
 /// Each table with each publication that includes it.
-fn included(catalog: &Catalog) -> Vec<(&Publication, &Table)> {
+fn included<'a>(catalog: &'a Catalog, scope: &Scope) -> Vec<(&'a Publication, &'a Table)> {
     let mut all = Vec::new();
     for publication in catalog.publications() {
-        let tables = catalog.published_tables(publication).into_iter();
-        all.extend(tables.map(|table| (publication, table)));
+        let tables = match *scope == Scope::ALL {
+            true => catalog.published_tables(publication),
+            false => Vec::from_iter(
+                scope
+                    .tables(catalog)
+                    .filter(|it| catalog.is_listed_by(publication, it)),
+            ),
+        };
+        all.extend(tables.into_iter().map(|table| (publication, table)));
     }
     all
 }
@@ -177,10 +188,10 @@ fn condition(env: &Env, selection: Option<&Selection>) -> Option<String> {
 }
 
 /// The rows of `pg_depend`, from which a parallel restore learns what must exist before a member.
-pub(super) fn dependencies(catalog: &Catalog) -> Vec<(Address, Address, &'static str)> {
+pub(super) fn dependencies(catalog: &Catalog, scope: &Scope) -> Vec<(Address, Address, &'static str)> {
     let mut all = Vec::new();
     for class in [PG_PUBLICATION_REL, PG_PUBLICATION_NAMESPACE] {
-        for member in members(catalog, class) {
+        for member in members(catalog, scope, class) {
             let own = (class, member.oid, 0);
             all.push((own, (PG_PUBLICATION, member.publication.oid, 0), "a"));
             all.push((own, Target::Object(member.object).address(catalog), "a"));

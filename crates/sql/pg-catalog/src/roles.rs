@@ -8,14 +8,14 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, bootstrap_user, role_name, role_oid};
 use meridian_sql_ir::privileges::{Acl, DATABASE_OWNER, Protected};
-use meridian_sql_ir::system::{Needs, Relation};
+use meridian_sql_ir::system::{Needs, Relation, Scope};
 use meridian_sql_types::roles::{MAINTAIN, MONITOR, PREDEFINED, Role};
 use meridian_sql_types::{Datum, Oid};
 
-use crate::acl;
 use crate::arguments::oid_at;
 use crate::declare::{NO_OID, relation};
 use crate::dependencies::{Address, Target};
+use crate::{acl, keys};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -69,8 +69,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         admin_option: bool = has_admin_option(env, member, role),
     },
     relation! {
-        PG_CATALOG.pg_shdepend = 1214, needs = Needs::Databases;
-        |env| for (database, (class, oid, column), role, kind) in dependents(env);
+        PG_CATALOG.pg_shdepend = 1214, needs = Needs::Databases,
+            keys = &[keys::oid("objid"), keys::role_oid("refobjid")];
+        |env, scope| for (database, (class, oid, column), role, kind) in dependents(env, scope);
         dbid: oid = database,
         classid: oid = class,
         objid: oid = oid,
@@ -227,7 +228,7 @@ pub(super) fn shared_comments(env: &Env) -> impl Iterator<Item = (Oid, Oid, &Str
 
 /// The databases, and the objects of this one, that a role owns (`o`), that have privileges of or
 /// from it (`a`), or that are policies for it (`r`).
-fn dependents(env: &Env) -> BTreeSet<(Oid, Address, Oid, &'static str)> {
+fn dependents(env: &Env, scope: &Scope) -> BTreeSet<(Oid, Address, Oid, &'static str)> {
     let (catalog, here) = (&env.catalog, env.catalog.database.oid());
     let mut all = BTreeSet::new();
     let mut add = |database: Oid, address: Address, owner: &str, acl: &Acl| {
@@ -245,7 +246,7 @@ fn dependents(env: &Env) -> BTreeSet<(Oid, Address, Oid, &'static str)> {
         let address = (super::databases::PG_DATABASE, database.oid(), 0);
         add(NO_OID, address, found.owner, &found.listed());
     }
-    for object in catalog.objects() {
+    for object in scope.objects(catalog) {
         let (oid, found) = (object.oid(), Protected::object(object));
         add(
             here,
@@ -270,7 +271,7 @@ fn dependents(env: &Env) -> BTreeSet<(Oid, Address, Oid, &'static str)> {
         let address = (acl::PG_DEFAULT_ACL, oid, 0);
         add(here, address, owner, &schema.default_acl(class, owner));
     }
-    for table in catalog.tables() {
+    for table in scope.tables(catalog) {
         for policy in &table.row_security.policies {
             let address = Target::Policy(table.oid, policy.oid).address(catalog);
             let roles = policy.roles.iter().map(|role| role_oid(&env.context, role));

@@ -19,7 +19,8 @@ use crate::{builtins, identifiers, keys, names, search_path};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_trigger = 2620, keys = &[keys::oid("oid"), keys::oid("tgrelid")];
+        PG_CATALOG.pg_trigger = 2620,
+            keys = &[keys::oid("oid"), keys::oid("tgrelid"), keys::part_name("tgname")];
         |env, scope| for (relation, trigger) in all(env, scope);
         oid: oid = trigger.oid,
         tgrelid: oid = relation.oid(),
@@ -44,7 +45,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         tgnewtable: name = trigger.new_table.as_ref(),
     },
     relation! {
-        INFORMATION_SCHEMA.triggers = 13440, keys = &[keys::name("event_object_table")];
+        INFORMATION_SCHEMA.triggers = 13440,
+            keys = &[keys::name("event_object_table"), keys::part_name("trigger_name")];
         |env, scope| for (relation, trigger, event) in by_event(env, scope);
         trigger_catalog: name = &env.context.database,
         trigger_schema: name = env.catalog.schema_name(relation.schema()),

@@ -19,8 +19,9 @@ pub(super) use self::io::{IO_FUNCTIONS, callable_functions};
 use crate::arguments::{int_at, oid_at};
 use crate::collations::default_collation;
 use crate::declare::{NO_OID, relation};
+use crate::parts::Part;
 use crate::roles::owner_oid;
-use crate::{acl, dependencies, domains, keys, names, search_path};
+use crate::{acl, domains, keys, names, search_path};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -74,8 +75,8 @@ pub(super) static RELATIONS: &[Relation] = &[
             .and_then(|object| acl::of_object(env, object)),
     },
     relation! {
-        PG_CATALOG.pg_range = 3541;
-        |env| for (range, subtype) in ranges(&env.catalog);
+        PG_CATALOG.pg_range = 3541, keys = &[keys::oid("rngtypid"), keys::oid("rngmultitypid")];
+        |env, scope| for (range, subtype) in ranges(&env.catalog, scope);
         rngtypid: oid = range,
         rngsubtype: oid = subtype,
         rngmultitypid: oid = range.multirange(),
@@ -87,9 +88,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         rngsubdiff: regproc = difference(&env.catalog, range),
     },
     relation! {
-        PG_CATALOG.pg_enum = 3501, keys = &[keys::oid("enumtypid")];
+        PG_CATALOG.pg_enum = 3501, keys = &[keys::oid("enumtypid"), keys::label_oid("oid")];
         |env, scope| for (ty, number, order, label) in enums(&env.catalog, scope).flat_map(labels);
-        oid: oid = dependencies::part_oid(ty, number),
+        oid: oid = Part::Label.oid(&env.catalog, ty, number),
         enumtypid: oid = ty,
         enumsortorder: float4 = order,
         enumlabel: name = label,
@@ -320,8 +321,8 @@ fn all<'a>(catalog: &'a Catalog, scope: &Scope) -> impl Iterator<Item = Entry<'a
 }
 
 /// The range types with their subtypes.
-fn ranges(catalog: &Catalog) -> impl Iterator<Item = (Oid, Oid)> {
-    let defined = catalog.user_types().map(UserType::ty);
+fn ranges(catalog: &Catalog, scope: &Scope) -> impl Iterator<Item = (Oid, Oid)> {
+    let defined = scope.user_types(catalog).map(UserType::ty);
     let types = BUILT_IN.iter().map(|found| found.oid).chain(defined);
     types
         .filter(|ty| ty.is_range())

@@ -265,6 +265,64 @@ async fn statements_about_one_object_visit_no_others_on_any_node() {
 }
 
 /// `#` stands for a number.
+const OF_EACH_KIND: &str = "
+    CREATE DOMAIN d# AS int CHECK (VALUE > 0); CREATE TYPE c# AS (x int); CREATE TYPE e# AS ENUM ('a');
+    CREATE FUNCTION f#(a int) RETURNS int RETURN a;
+    CREATE FUNCTION g#() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+    CREATE TABLE t# (id int PRIMARY KEY DEFAULT 1 CHECK (f#(id) > 0)); CREATE VIEW v# AS SELECT f#(1);
+    CREATE TRIGGER g# BEFORE INSERT ON t# FOR EACH ROW EXECUTE FUNCTION g#();
+    CREATE POLICY p# ON t# USING (true); ALTER PUBLICATION pub ADD TABLE t#";
+
+const QUERIES_BY_KEY: &str = "
+    SELECT * FROM pg_proc WHERE oid = 'f0'::regproc
+    SELECT * FROM pg_proc WHERE proname = 'lower'
+    SELECT pg_get_function_arguments(p.oid) FROM pg_proc p LEFT JOIN pg_namespace n ON n.oid = pronamespace WHERE proname ~ '^(f0)$' AND pg_function_is_visible(p.oid)
+    SELECT * FROM pg_proc WHERE proname LIKE 'f0%'
+    SELECT proname FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid WHERE tgname = 'g0'
+    SELECT * FROM pg_operator WHERE oprname = '||'
+    SELECT * FROM pg_shdepend WHERE objid = 't0'::regclass
+    SELECT * FROM pg_shdepend WHERE refobjid = 'bob'::regrole
+    SELECT * FROM pg_depend WHERE objid = 't0'::regclass
+    SELECT * FROM pg_type t LEFT JOIN pg_range ON rngtypid = t.oid WHERE typname = 'int4range'
+    SELECT relname FROM pg_type t JOIN pg_class ON reltype = t.oid WHERE typname = 'c0'
+    SELECT * FROM pg_enum a JOIN pg_enum b ON b.oid = a.oid WHERE a.enumtypid = 'e0'::regtype
+    SELECT * FROM pg_policy WHERE polname = 'p0'
+    SELECT * FROM pg_policies WHERE policyname = 'p0'
+    SELECT * FROM pg_publication_rel WHERE prrelid = 't0'::regclass
+    SELECT * FROM pg_publication_tables WHERE tablename = 't0'
+    SELECT * FROM information_schema.routines JOIN information_schema.parameters USING (specific_name) WHERE routine_name = 'f0'
+    SELECT * FROM information_schema.routine_privileges WHERE routine_name = 'f0'
+    SELECT * FROM information_schema.view_routine_usage WHERE table_name = 'v0'
+    SELECT * FROM information_schema.check_constraint_routine_usage WHERE constraint_name = 't0_id_check'
+    SELECT * FROM information_schema.triggers WHERE trigger_name = 'g0'
+    SELECT * FROM information_schema.domains WHERE domain_name = 'd0'
+    SELECT * FROM information_schema.domain_constraints WHERE domain_name = 'd0'
+    SELECT * FROM information_schema.attributes WHERE udt_name = 'c0'
+    SELECT * FROM information_schema.user_defined_types WHERE user_defined_type_name = 'c0'
+    SELECT * FROM information_schema.udt_privileges WHERE udt_name = 'c0'";
+
+#[tokio::test]
+async fn a_query_by_key_visits_no_other_object_of_any_kind() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let session = &mut node(&cluster);
+    run(session, "CREATE PUBLICATION pub").await;
+    let mut counts = [Vec::new(), Vec::new()];
+    for (numbers, counts) in [0..3, 3..12].into_iter().zip(&mut counts) {
+        for number in numbers {
+            run(session, &OF_EACH_KIND.replace('#', &number.to_string())).await;
+        }
+        run(session, "GRANT SELECT ON t0 TO bob").await;
+        for text in lines(QUERIES_BY_KEY) {
+            assert!(!run(session, text).await.is_empty(), "{text}");
+            counts.push((text, visits(session, text).await));
+        }
+    }
+    let [few, many] = counts;
+    let growing = Vec::from_iter(few.iter().zip(&many).filter(|(few, many)| many.1 > few.1));
+    assert!(growing.is_empty(), "{growing:#?}");
+}
+
+/// `#` stands for a number.
 const IN_A_LONG_BLOCK: &str = "
     CREATE TABLE t# (id serial PRIMARY KEY, n int REFERENCES kept)
     INSERT INTO t# DEFAULT VALUES
@@ -827,4 +885,38 @@ async fn the_constraints_that_stand_for_partitions_have_distinct_oids() {
     let found_by_oid = "SELECT DISTINCT oid FROM pg_constraint c
         WHERE contype = 'f' AND pg_get_constraintdef(oid) LIKE '% ' || confrelid::regclass || '(id)'";
     assert_eq!(run(&mut node(&cluster), found_by_oid).await.len(), 5 + 5 * 5);
+}
+
+#[tokio::test]
+async fn defaults_and_labels_have_distinct_oids_which_only_a_collision_moves() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let labels = Vec::from_iter((0..4_200).map(|number| format!("'{number}'"))).join(", ");
+    // The labels of a long enum reach those of the next one, and the products of OIDs that are 2²¹
+    // apart are equal.
+    for round in 0..3_u64 {
+        let counter = (50_000 + (round << 21)).to_be_bytes();
+        overwrite(&cluster.relay.client(), &Key(keys::next_oid()), &counter).await;
+        let objects = format!(
+            "CREATE TABLE t{round} (a int DEFAULT 1, b int DEFAULT 2);
+            CREATE TYPE long{round} AS ENUM ({labels}); CREATE TYPE short{round} AS ENUM ('a', 'b')"
+        );
+        run(&mut node(&cluster), &objects).await;
+    }
+    let session = &mut node(&cluster);
+    for condition in [
+        "SELECT count(DISTINCT oid) = 6 FROM pg_attrdef",
+        "SELECT count(DISTINCT oid) = 3 * 4202 FROM pg_enum",
+        "SELECT array_agg(DISTINCT adrelid) = ARRAY['t0'::regclass::oid] FROM pg_attrdef
+            WHERE oid::int8 = (adrelid::int8 * 2048 + adnum) % 4294967296",
+        "SELECT bool_and(oid::int8 = enumtypid::int8 * 2048 + enumlabel::text::int + 1) FROM pg_enum
+            WHERE enumtypid = 'long0'::regtype",
+        "SELECT bool_and(pg_describe_object('pg_attrdef'::regclass, oid, 0) LIKE '% ' || adrelid::regclass)
+            FROM pg_attrdef",
+        "SELECT count(*) = 2 AND bool_and(refobjid = adrelid) FROM pg_attrdef a
+            JOIN pg_depend ON objid = a.oid AND classid = 'pg_attrdef'::regclass WHERE adrelid = 't2'::regclass",
+        "SELECT count(*) = 2 FROM pg_enum
+            WHERE oid = ANY (ARRAY (SELECT oid FROM pg_enum WHERE enumtypid = 'short2'::regtype))",
+    ] {
+        assert_eq!(run(session, condition).await, ["[Bool(true)]"], "{condition}");
+    }
 }

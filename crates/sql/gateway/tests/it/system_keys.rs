@@ -22,6 +22,13 @@ const SCHEMA: &str = "
     CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
     CREATE TRIGGER g BEFORE UPDATE OF t ON other.t FOR EACH ROW EXECUTE FUNCTION f();
     CREATE TABLE whole (k int PRIMARY KEY) PARTITION BY LIST (k); CREATE TABLE part PARTITION OF whole DEFAULT;
+    CREATE FUNCTION add(a int, b int) RETURNS int RETURN a + b;
+    CREATE OPERATOR ### (leftarg = int, rightarg = int, function = add);
+    CREATE FUNCTION other.add(a int) RETURNS bigint RETURN (SELECT add(a, id) + nextval('s') FROM t);
+    CREATE VIEW sums AS SELECT add(1, 2); ALTER TABLE w ADD CHECK (add(x, 1) > 0);
+    CREATE TYPE span AS RANGE (subtype = int); CREATE PUBLICATION pub FOR TABLE t, whole;
+    CREATE ROLE ann; CREATE ROLE bob; ALTER TYPE c OWNER TO ann; GRANT SELECT (id) ON t TO bob;
+    CREATE POLICY q ON t TO ann USING (true); GRANT USAGE ON SCHEMA other TO bob;
     INSERT INTO t (tags) VALUES ('{}'); ANALYZE t";
 
 async fn connect() -> (Server, Client) {
@@ -41,16 +48,20 @@ async fn each_key_finds_all_rows_with_its_value() {
             "pg_catalog"
         };
         for key in relation.keys {
-            let all = format!("SELECT {}, * FROM {schema}.{}", key.column, relation.name);
+            let all = format!(
+                "SELECT {}::text || ' ', * FROM {schema}.{}",
+                key.column, relation.name
+            );
             let (mut values, mut expected) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
             for row in rows(&client, &all).await {
-                let value = row.split('|').next().unwrap().to_owned();
+                let value = row.split(" |").next().unwrap().to_owned();
                 values.extend((!expected.contains_key(&value)).then(|| value.clone()));
                 expected.entry(value).or_default().push(row);
             }
             assert!(!values.is_empty(), "{all}");
-            // The many system relations come last.
-            for value in values.iter().take(20) {
+            // The many built-in objects come first or last.
+            let last = values.iter().skip(20).rev().take(5);
+            for value in values.iter().take(20).chain(last) {
                 let lookup = format!("{all} WHERE {} = '{value}'", key.column);
                 assert_eq!(rows(&client, &lookup).await, expected[value], "{lookup}");
             }

@@ -127,11 +127,16 @@ impl Catalog {
     /// The tables under whose names a publication sends changes, and which a subscriber copies.
     pub fn published_tables(&self, publication: &Publication) -> Vec<&Table> {
         let mut tables = self.tables_in([publication]);
-        tables.retain(|table| {
-            self.published_as(publication, table)
-                .is_some_and(|it| it.oid == table.oid)
-        });
+        tables.retain(|table| self.is_listed_by(publication, table));
         tables
+    }
+
+    /// Whether a table is one of the [`Self::published_tables`].
+    pub fn is_listed_by(&self, publication: &Publication, table: &Table) -> bool {
+        self.is_publishable(table)
+            && self
+                .published_as(publication, table)
+                .is_some_and(|it| it.oid == table.oid)
     }
 
     /// The tables that any of these publications includes, in the order of their OIDs.

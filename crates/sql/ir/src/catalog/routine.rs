@@ -271,7 +271,7 @@ impl Catalog {
         self.all_named(name).filter(|found| found.notation.is_none())
     }
 
-    pub(super) fn all_named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
+    pub(crate) fn all_named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
         self.find(Term::Routine(name.to_owned()))
             .filter_map(|object| object.as_routine())
     }

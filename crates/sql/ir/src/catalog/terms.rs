@@ -30,6 +30,8 @@ pub(super) enum Term {
     Collation(String, Oid),
     /// A name in a schema. Its values are tables and domains.
     Constraint(String, Oid),
+    /// The name of a trigger or a policy.
+    Part(String),
     /// Its value is the schema.
     Extension(String),
     Owner(String),
@@ -84,6 +86,8 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
     let mut terms = vec![Term::Owner(object.owner().to_owned()), Term::InSchema(schema)];
     let others = object.roles().filter(|role| *role != object.owner());
     terms.extend(others.map(|role| Term::Role(role.to_owned())));
+    terms.extend(object.triggers().iter().map(|it| Term::Part(it.name.clone())));
+    terms.extend(object.policies().iter().map(|it| Term::Part(it.name.clone())));
     let mut types = Vec::from_iter(object.used_types());
     let mut uses = Vec::from_iter(object.triggers().iter().flat_map(Trigger::named_objects));
     uses.extend(object.used_collations());

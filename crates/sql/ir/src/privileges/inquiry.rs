@@ -42,9 +42,14 @@ pub fn shown_owner<'a>(context: &'a Context, owner: &'a str) -> &'a str {
     }
 }
 
-/// The OID of a role. The cluster knows roles by their names, so it is a hash of the name.
-pub fn role_oid(context: &Context, name: &str) -> Oid {
+/// The OID of a role that is not built in. The cluster knows roles by their names, so it is a hash.
+pub fn hashed_role_oid(name: &str) -> Oid {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    Oid(name.bytes().fold(0x811c_9dc5, mix) | 1 << 31)
+}
+
+/// The OID of a role.
+pub fn role_oid(context: &Context, name: &str) -> Oid {
     if let Some((_, oid)) = PREDEFINED.iter().find(|(known, _)| *known == name) {
         return Oid(*oid);
     }
@@ -52,7 +57,7 @@ pub fn role_oid(context: &Context, name: &str) -> Oid {
         PUBLIC => Oid(0),
         DATABASE_OWNER => DATABASE_OWNER_OID,
         _ if name == bootstrap_user(context) => BOOTSTRAP,
-        _ => Oid(name.bytes().fold(0x811c_9dc5, mix) | 1 << 31),
+        _ => hashed_role_oid(name),
     }
 }
 

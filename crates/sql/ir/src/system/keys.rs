@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use meridian_sql_types::{Datum, Oid};
 
-use crate::catalog::{Catalog, Object, Table};
+use crate::catalog::{Catalog, Object, Routine, Table, UserType};
 
 /// A column that holds OIDs or names.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +77,17 @@ impl Wanted {
             Self::Prefix(prefix) => catalog.relations_from(prefix),
         }
     }
+
+    /// The routines and operators that have a wanted name.
+    pub fn routines(&self, catalog: &Catalog) -> Vec<Oid> {
+        match self {
+            Self::Values(_, names) => {
+                let found = names.iter().flat_map(|name| catalog.all_named(name));
+                found.map(|routine| routine.oid).collect()
+            }
+            Self::Prefix(prefix) => catalog.routines_from(prefix),
+        }
+    }
 }
 
 /// The objects and system relations for which rows are computed.
@@ -120,6 +131,24 @@ impl Scope {
     /// Its tables, in the order of their OIDs.
     pub fn tables<'c>(&self, catalog: &'c Catalog) -> impl Iterator<Item = &'c Table> + use<'c> {
         self.objects(catalog).filter_map(|object| object.as_table())
+    }
+
+    /// Its routines, operators and casts, in the order of their OIDs.
+    pub fn routines<'c>(&self, catalog: &'c Catalog) -> std::vec::IntoIter<&'c Arc<Routine>> {
+        let routines: Vec<_> = match &self.0 {
+            Some(oids) => oids.iter().filter_map(|oid| catalog.routine(*oid)).collect(),
+            None => catalog.routines().collect(),
+        };
+        routines.into_iter()
+    }
+
+    /// Its composite types, domains and range types, in the order of their OIDs.
+    pub fn user_types<'c>(&self, catalog: &'c Catalog) -> std::vec::IntoIter<&'c UserType> {
+        let types: Vec<_> = match &self.0 {
+            Some(oids) => oids.iter().filter_map(|oid| catalog.user_type(*oid)).collect(),
+            None => catalog.user_types().collect(),
+        };
+        types.into_iter()
     }
 }
 

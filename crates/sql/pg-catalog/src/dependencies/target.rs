@@ -4,6 +4,7 @@ use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::Oid;
 
+use crate::parts::Part;
 use crate::{builtins, extensions, names, operators, policies, routines, triggers};
 
 pub(crate) const PG_TYPE: Oid = Oid(1247);
@@ -19,10 +20,6 @@ const PG_TRIGGER: Oid = Oid(2620);
 const PG_EXTENSION: Oid = Oid(3079);
 const PG_POLICY: Oid = Oid(3256);
 const PG_COLLATION: Oid = Oid(3456);
-/// The distance between the OIDs of the parts of two objects.
-const PARTS: u32 = 2_048;
-/// How many such distances the highest `attnum` spans.
-const MAX_CARRY: u32 = i16::MAX as u32 / PARTS;
 
 /// Something that can be dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,26 +44,6 @@ pub enum Target {
     Query(Oid),
     /// An extension.
     Extension(Oid),
-}
-
-/// An OID for a numbered part of an object, which stores none of its own.
-pub(crate) fn part_oid(object: Oid, number: u32) -> Oid {
-    Oid(object.0.wrapping_mul(PARTS).wrapping_add(number))
-}
-
-/// The objects whose columns may have this [`part_oid`].
-pub(crate) fn part_owners(catalog: &Catalog, part: Oid) -> impl Iterator<Item = Oid> {
-    // The product wraps around, and a table may have had more columns than `PARTS`.
-    let last = catalog.last_oid().0.saturating_add(MAX_CARRY);
-    let quotients = (part.0 / PARTS..=last).step_by((u32::MAX / PARTS + 1) as usize);
-    let candidates = quotients.flat_map(|quotient| quotient.saturating_sub(MAX_CARRY)..=quotient);
-    candidates.map(Oid).filter(move |oid| {
-        let mut columns = catalog
-            .object(*oid)
-            .into_iter()
-            .flat_map(|object| object.columns());
-        columns.any(|column| part_oid(*oid, column.id) == part)
-    })
 }
 
 pub(crate) fn constraint_name(holder: &Object, oid: Oid) -> Option<&str> {
@@ -128,7 +105,7 @@ impl Target {
                 _ => (PG_CLASS, oid, 0),
             },
             Self::Column(oid, id) => (PG_CLASS, oid, id),
-            Self::Default(oid, id) => (PG_ATTRDEF, part_oid(oid, id), 0),
+            Self::Default(oid, id) => (PG_ATTRDEF, Part::Default.oid(catalog, oid, id), 0),
             Self::Index(oid) => (PG_CLASS, oid, 0),
             Self::Constraint(_, oid) => (PG_CONSTRAINT, oid, 0),
             Self::Trigger(_, oid) => (PG_TRIGGER, oid, 0),
@@ -154,13 +131,10 @@ impl Target {
                 )
             }
             (PG_POLICY, _) => Self::Policy(policies::find(catalog, oid)?.0, oid),
-            (PG_ATTRDEF, _) => part_owners(catalog, oid).find_map(|owner| {
-                let object = catalog.object(owner)?;
-                let column = object
-                    .columns()
-                    .find(|column| part_oid(object.oid(), column.id) == oid)?;
-                Some(Self::Default(object.oid(), column.id))
-            })?,
+            (PG_ATTRDEF, _) => {
+                let (object, id) = Part::Default.find(catalog, oid)?;
+                Self::Default(object, id)
+            }
             (PG_EXTENSION, _) => Self::Extension(extensions::find(catalog, oid)?.1.oid),
             (PG_REWRITE, object) => Self::Query(object?.any_view()?.oid),
             (_, Some(_)) if id == 0 => Self::Object(oid),

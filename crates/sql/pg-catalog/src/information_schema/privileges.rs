@@ -92,7 +92,7 @@ const fn usage_privileges<const WITH_PUBLIC: bool>() -> Relation {
 
 const fn udt_privileges<const WITH_PUBLIC: bool>() -> Relation {
     relation! {
-        INFORMATION_SCHEMA.udt_privileges = 13445;
+        INFORMATION_SCHEMA.udt_privileges = 13445, keys = const { &[keys::type_name("udt_name")] };
         |env, scope| for grant in of_composites(env, scope, WITH_PUBLIC);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
@@ -106,7 +106,8 @@ const fn udt_privileges<const WITH_PUBLIC: bool>() -> Relation {
 
 const fn routine_privileges<const WITH_PUBLIC: bool>() -> Relation {
     relation! {
-        INFORMATION_SCHEMA.routine_privileges = 13353;
+        INFORMATION_SCHEMA.routine_privileges = 13353,
+            keys = const { &[keys::specific_name("specific_name"), keys::routine_name("routine_name")] };
         |env, scope| for grant in grants(env, scope, Class::Function, WITH_PUBLIC);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },

@@ -5,16 +5,18 @@ use meridian_sql_ir::catalog::routine::Mode;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::privileges::{Privilege, context_may, owns};
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 
 use super::columns::{data_type, type_name, type_schema};
 use crate::declare::{NULL, relation};
+use crate::keys;
 use crate::procedures::{self, Listed, Parameter};
 
 pub(crate) static RELATIONS: &[Relation] = &[
     relation! {
-        INFORMATION_SCHEMA.routines = 13377;
-        |env| for function in accessible(env);
+        INFORMATION_SCHEMA.routines = 13377,
+            keys = &[keys::specific_name("specific_name"), keys::routine_name("routine_name")];
+        |env, scope| for function in accessible(env, scope);
         specific_catalog: name = &env.context.database,
         specific_schema: name = env.catalog.schema_name(function.schema),
         specific_name: name = function.specific_name(),
@@ -104,8 +106,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         result_cast_dtd_identifier: name = NULL,
     },
     relation! {
-        INFORMATION_SCHEMA.parameters = 13334;
-        |env| for (function, parameter, position) in parameters(env);
+        INFORMATION_SCHEMA.parameters = 13334, keys = &[keys::specific_name("specific_name")];
+        |env, scope| for (function, parameter, position) in parameters(env, scope);
         specific_catalog: name = &env.context.database,
         specific_schema: name = env.catalog.schema_name(function.schema),
         specific_name: name = function.specific_name(),
@@ -146,8 +148,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
 ];
 
 /// Those that the user owns or may call.
-fn accessible(env: &Env) -> impl Iterator<Item = Listed<'_>> {
-    procedures::listed(env).filter(|found| {
+fn accessible<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Listed<'a>> + use<'a> {
+    procedures::listed(env, scope).filter(|found| {
         is_own(env, found) || context_may(&env.context, &env.catalog, found.oid, Privilege::Execute)
     })
 }
@@ -158,8 +160,11 @@ fn is_own(env: &Env, function: &Listed<'_>) -> bool {
     object.is_none_or(|object| owns(&env.context.roles, &env.context.user, object))
 }
 
-fn parameters(env: &Env) -> impl Iterator<Item = (Listed<'_>, Parameter<'_>, i32)> {
-    accessible(env).flat_map(|function| {
+fn parameters<'a>(
+    env: &'a Env,
+    scope: &Scope,
+) -> impl Iterator<Item = (Listed<'a>, Parameter<'a>, i32)> + use<'a> {
+    accessible(env, scope).flat_map(|function| {
         let numbered = function.parameters().zip(1..);
         numbered.map(move |(parameter, position)| (function, parameter, position))
     })

@@ -4,15 +4,21 @@ use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::system::{Relation, Scope};
+use meridian_sql_ir::system::{Key, Relation, Scope};
 
 use super::{NONE, is_shown};
 use crate::declare::relation;
 use crate::dependencies::{self, Target, constraint_name};
+use crate::keys;
+
+const OF_ROUTINE: &[Key] = &[
+    keys::specific_name("specific_name"),
+    keys::routine_name("routine_name"),
+];
 
 pub(crate) static RELATIONS: &[Relation] = &[
     relation! {
-        INFORMATION_SCHEMA.view_routine_usage = 13473;
+        INFORMATION_SCHEMA.view_routine_usage = 13473, keys = &[keys::name("table_name")];
         |env, scope| for Use { user, used, .. } in uses(env, scope, is_view, is_routine, false);
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(user.schema()),
@@ -22,7 +28,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         specific_name: name = specific_name(used),
     },
     relation! {
-        INFORMATION_SCHEMA.check_constraint_routine_usage = 13255;
+        INFORMATION_SCHEMA.check_constraint_routine_usage = 13255,
+            keys = &[keys::constraint_name("constraint_name")];
         |env, scope| for Use { user, part, used, .. } in checks(env, scope);
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(user.schema()),
@@ -32,7 +39,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         specific_name: name = specific_name(used),
     },
     relation! {
-        INFORMATION_SCHEMA.routine_routine_usage = 13362;
+        INFORMATION_SCHEMA.routine_routine_usage = 13362, keys = &[keys::specific_name("specific_name")];
         |env, scope| for Use { user, used, .. } in uses(env, scope, is_plain, is_plain, false);
         specific_catalog: name = &env.context.database,
         specific_schema: name = env.catalog.schema_name(user.schema()),
@@ -42,7 +49,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         routine_name: name = specific_name(used),
     },
     relation! {
-        INFORMATION_SCHEMA.routine_sequence_usage = 13367;
+        INFORMATION_SCHEMA.routine_sequence_usage = 13367, keys = OF_ROUTINE;
         |env, scope| for Use { user, used, .. } in uses(env, scope, is_routine, is_sequence, false);
         specific_catalog: name = &env.context.database,
         specific_schema: name = env.catalog.schema_name(user.schema()),
@@ -55,7 +62,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         sequence_name: name = used.name(),
     },
     relation! {
-        INFORMATION_SCHEMA.routine_table_usage = 13372;
+        INFORMATION_SCHEMA.routine_table_usage = 13372, keys = OF_ROUTINE;
         |env, scope| for Use { user, used, .. } in uses(env, scope, is_routine, is_table, false);
         specific_catalog: name = &env.context.database,
         specific_schema: name = env.catalog.schema_name(user.schema()),
@@ -68,7 +75,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         table_name: name = used.name(),
     },
     relation! {
-        INFORMATION_SCHEMA.routine_column_usage = 13348;
+        INFORMATION_SCHEMA.routine_column_usage = 13348, keys = OF_ROUTINE;
         |env, scope| for Use { user, used, column, .. } in
             uses(env, scope, is_routine, is_table, true).into_iter().filter(|it| it.column.is_some());
         specific_catalog: name = &env.context.database,

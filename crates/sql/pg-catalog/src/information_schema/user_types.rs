@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::catalog::{Domain, INFORMATION_SCHEMA, UserType};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 
 use super::columns::{self, data_type, type_name, type_schema};
 use super::{ANY, FOR_COLUMNS, NONE, Needed, is_shown};
@@ -13,8 +13,8 @@ use crate::keys;
 
 pub(crate) static RELATIONS: &[Relation] = &[
     relation! {
-        INFORMATION_SCHEMA.domains = 13320;
-        |env| for (found, domain) in domains(env, ANY);
+        INFORMATION_SCHEMA.domains = 13320, keys = &[keys::type_name("domain_name")];
+        |env, scope| for (found, domain) in domains(env, scope, ANY);
         domain_catalog: name = &env.context.database,
         domain_schema: name = env.catalog.schema_name(found.schema),
         domain_name: name = &found.name,
@@ -44,9 +44,9 @@ pub(crate) static RELATIONS: &[Relation] = &[
         dtd_identifier: name = "1",
     },
     relation! {
-        INFORMATION_SCHEMA.domain_constraints = 13310;
-        |env| for (found, check) in
-            shown(env, ANY).flat_map(|found| found.checks().iter().map(move |check| (found, check)));
+        INFORMATION_SCHEMA.domain_constraints = 13310, keys = &[keys::type_name("domain_name")];
+        |env, scope| for (found, check) in
+            shown(env, scope, ANY).flat_map(|found| found.checks().iter().map(move |check| (found, check)));
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(found.schema),
         constraint_name: name = &check.name,
@@ -57,8 +57,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         initially_deferred: yes_or_no = false,
     },
     relation! {
-        INFORMATION_SCHEMA.domain_udt_usage = 13315;
-        |env| for (found, domain) in domains(env, NONE);
+        INFORMATION_SCHEMA.domain_udt_usage = 13315, keys = &[keys::type_name("domain_name")];
+        |env, scope| for (found, domain) in domains(env, scope, NONE);
         udt_catalog: name = &env.context.database,
         udt_schema: name = type_schema(env, domain.over.oid),
         udt_name: name = type_name(env, domain.over.oid),
@@ -82,9 +82,9 @@ pub(crate) static RELATIONS: &[Relation] = &[
         column_name: name = &column.name,
     },
     relation! {
-        INFORMATION_SCHEMA.attributes = 13245;
-        |env| for (found, column) in
-            shown(env, ANY).flat_map(|found| found.attributes().iter().map(move |column| (found, column)));
+        INFORMATION_SCHEMA.attributes = 13245, keys = &[keys::type_name("udt_name")];
+        |env, scope| for (found, column) in shown(env, scope, ANY)
+            .flat_map(|found| found.attributes().iter().map(move |column| (found, column)));
         udt_catalog: name = &env.context.database,
         udt_schema: name = env.catalog.schema_name(found.schema),
         udt_name: name = &found.name,
@@ -118,8 +118,8 @@ pub(crate) static RELATIONS: &[Relation] = &[
         is_derived_reference_attribute: yes_or_no = false,
     },
     relation! {
-        INFORMATION_SCHEMA.user_defined_types = 13463;
-        |env| for found in shown(env, ANY).filter(|found| found.as_composite().is_some());
+        INFORMATION_SCHEMA.user_defined_types = 13463, keys = &[keys::type_name("user_defined_type_name")];
+        |env, scope| for found in shown(env, scope, ANY).filter(|found| found.as_composite().is_some());
         user_defined_type_catalog: name = &env.context.database,
         user_defined_type_schema: name = env.catalog.schema_name(found.schema),
         user_defined_type_name: name = &found.name,
@@ -152,11 +152,15 @@ pub(crate) static RELATIONS: &[Relation] = &[
     },
 ];
 
-fn shown(env: &Env, needed: Needed) -> impl Iterator<Item = &UserType> {
-    let types = env.catalog.user_types();
+fn shown<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> impl Iterator<Item = &'a UserType> {
+    let types = scope.user_types(&env.catalog);
     types.filter(move |found| is_shown(env, found.oid, needed))
 }
 
-fn domains(env: &Env, needed: Needed) -> impl Iterator<Item = (&UserType, &Domain)> {
-    shown(env, needed).filter_map(|found| Some((found, found.as_domain()?)))
+fn domains<'a>(
+    env: &'a Env,
+    scope: &Scope,
+    needed: Needed,
+) -> impl Iterator<Item = (&'a UserType, &'a Domain)> {
+    shown(env, scope, needed).filter_map(|found| Some((found, found.as_domain()?)))
 }

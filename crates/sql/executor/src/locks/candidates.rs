@@ -192,6 +192,7 @@ impl Candidates {
     }
 
     /// Whether the row with this number was in a partition that is emptied or rewritten by now.
+    /// Deferral keeps only the partitioned table locked.
     pub fn has_lost_partition(&self, number: usize, catalog: &Catalog) -> bool {
         let mut keys = self.locks.iter().zip(self.stored_keys(number));
         self.is_deferred
@@ -199,8 +200,7 @@ impl Candidates {
             && keys.any(|(lock, key)| lock.table.is_partitioned() && catalog.located(&key).is_none())
     }
 
-    /// Whether one of the tables is partitioned.
-    pub fn has_partitions(&self) -> bool {
+    fn has_partitions(&self) -> bool {
         self.locks.iter().any(|lock| lock.table.is_partitioned())
     }
 
@@ -226,7 +226,7 @@ impl Candidates {
 
     /// Takes ROW SHARE on the tables, which keeps their rows in place until these are locked.
     pub async fn lock_tables(&self, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
-        run.lock_intentions(&self.locks, &self.keys, env).await
+        run.lock_intentions(&self.locks, env).await
     }
 
     /// Locks up to `wanted` rows, from the one with the number `first`. Returns their numbers.
@@ -359,8 +359,13 @@ impl ExecutionContext {
     ) -> SqlResult<bool> {
         // Only READ COMMITTED can move to the snapshot of a recheck, which must find a row that has
         // a new primary key. SKIP LOCKED needs none.
-        let can_recheck = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn)
-            || locks.iter().all(|lock| lock.wait == LockWait::Skip);
+        let follows_rows = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn);
+        let never_waits = locks.iter().all(|lock| lock.wait == LockWait::Skip);
+        // No pointer leads to another partition, and after a schema change one may be a bulk load.
+        let can_recheck = match locks.iter().any(|lock| lock.table.is_partitioned()) {
+            true => never_waits && self.committed.is_none(),
+            false => follows_rows || never_waits,
+        };
         // A recheck compares committed rows, and those of a bulk load are not among them.
         if !can_recheck || self.locking.snapshot.is_none() || !self.are_shared(locks, env) {
             return Ok(false);

@@ -191,10 +191,10 @@ impl ExecutionContext {
         locks.iter().all(|lock| !Clause::new(lock, self, env).is_private)
     }
 
-    /// Takes only the locks on the tables, and on the partitions that have these rows.
-    pub(super) async fn lock_intentions(&self, locks: &[RowLock], rows: &[Row], env: &Env) -> SqlResult<()> {
-        let (mut intentions, partitions) = (Vec::new(), in_partitions(locks, rows.iter(), env)?);
-        for clause in Clause::all(locks, &partitions, self, env) {
+    /// Takes only the locks on the tables.
+    pub(super) async fn lock_intentions(&self, locks: &[RowLock], env: &Env) -> SqlResult<()> {
+        let mut intentions = Vec::new();
+        for clause in locks.iter().map(|lock| Clause::new(lock, self, env)) {
             self.keep_definition(&clause.lock.table).await?;
             intentions.extend((!clause.is_private).then(|| clause.intention()));
         }

@@ -571,8 +571,6 @@ impl Writer<'_> {
         }
         let (mut claims, is_referenced) = (Claims::default(), self.is_referenced());
         let is_followed = self.is_followed();
-        let is_moving = self.member().is_some_and(|member| member.is_moving);
-        let step = is_moving.then(|| self.next_step()).flatten();
         // PostgreSQL evaluates nothing to delete an entry, so the caller has no reason to trust
         // the routines of the indexes.
         let owner = self
@@ -589,11 +587,6 @@ impl Writer<'_> {
                     .session
                     .routines
                     .row_moved(&mut self.mover, key.clone(), None);
-            }
-            if let Some(step) = step {
-                // A pointer to the row's own key tells a cursor that it has left its partition.
-                let [departure, _] = Move::pointers(&key, &key, step);
-                self.run.txn.delete(departure).await?;
             }
             self.lose_key(&key, is_referenced).await?;
             if self.rules.records(Event::Delete) {

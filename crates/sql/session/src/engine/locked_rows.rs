@@ -10,7 +10,6 @@
 //! | written by its own transaction, or deleted | skips it |
 //! | updated by another one | *rechecks* it: evaluates the query for its newest version |
 //! | given a new primary key by another one | follows its pointers, locks it there, and does the same |
-//! | moved to another partition by another one | fails, or skips it under `SKIP LOCKED` |
 //! | updated, if a query with `SKIP LOCKED` cannot run twice | skips it |
 //!
 //! A claim depends on no later one, so undoing a fetch only takes its position back.
@@ -34,12 +33,11 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
 
 pub(super) use self::deferrable::Deferrable;
-use self::origin::{Fate, Origin};
+use self::origin::Origin;
 use self::refill::Refill;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
@@ -98,7 +96,8 @@ impl LockedRows {
         first: Option<usize>,
     ) -> SqlResult<(Rows<'static>, Option<Arc<Self>>)> {
         let query = planned.properties.deferrable.as_ref();
-        let query = query.filter(|query| !(query.may_miss_loads() && workspace.has_loads()));
+        // The rows of a bulk load are in no snapshot.
+        let query = query.filter(|query| !(query.reads_again() && workspace.has_loads()));
         let deferral = query.zip(first).map(|(query, first)| query.deferral(first));
         let env = frame.enter(planned).await?;
         let opening = frame.run.open_candidates(&planned.plan, deferral, env.clone());
@@ -138,11 +137,9 @@ impl LockedRows {
         std::ptr::eq(self.workspace.as_ptr(), Arc::as_ptr(workspace))
     }
 
-    /// For a query that has just been opened, and whose first rows are about to be locked. Locks
-    /// its tables and partitions, unless the locks on those rows come with all of these.
-    pub(super) async fn lock_tables(&self, frame: &Frame, first: usize) -> SqlResult<()> {
-        let may_lack = first == 0 || self.candidates.has_partitions() && first < self.candidates.keys().len();
-        match self.is_deferred() && may_lack {
+    /// For a client's cursor that has just been opened.
+    pub(super) async fn lock_tables(&self, frame: &Frame) -> SqlResult<()> {
+        match self.is_deferred() {
             true => self.candidates.lock_tables(&frame.run, &frame.env).await,
             false => Ok(()),
         }
@@ -151,12 +148,12 @@ impl LockedRows {
     /// For a routine's cursor that has passed so many rows, or has just been opened. Its fetches
     /// are not worth a round trip each, so it locks as many rows ahead as it has passed.
     pub(super) async fn lock_ahead(&self, frame: &Frame, passed: usize) -> SqlResult<()> {
-        let ahead = usize::from(self.candidates.always_waits()) * passed.max(1);
-        if passed == 0 {
-            self.lock_tables(frame, ahead).await?;
+        if !self.candidates.always_waits() {
+            return self.lock_tables(frame).await;
         }
-        if self.is_deferred() && ahead > 0 && (passed == 0 || passed.is_power_of_two()) {
-            let ahead = ahead.min(self.candidates.keys().len().saturating_sub(passed));
+        if self.is_deferred() && (passed == 0 || passed.is_power_of_two()) {
+            let left = self.candidates.keys().len().saturating_sub(passed);
+            let ahead = passed.max(1).min(left);
             let (candidates, next) = match &self.refill {
                 Some(refill) => refill.after(passed),
                 None => (self.candidates.clone(), passed),
@@ -241,29 +238,22 @@ impl Claim<'_> {
             Some(origin) if origin.may_differ(workspace, &old).await? => Some(origin),
             _ => None,
         };
-        let (mut keys, mut changes) = (old.clone(), Changed::new());
-        let mut lost = numbers.to_vec();
-        lost.retain(|number| candidates.has_lost_partition(*number, &frame.env.catalog));
+        let is_gone = |number: &&usize| candidates.has_lost_partition(**number, &frame.env.catalog);
+        let gone = numbers.iter().filter(is_gone).map(|number| (*number, None));
+        let (mut keys, mut changes) = (old.clone(), Changed::from_iter(gone));
         if let Some(origin) = origin
             && origin.may_have_moved(workspace, &old).await?
         {
             for (number, key) in owners.iter().zip(&mut keys) {
-                match Box::pin(origin.follow(workspace, key)).await? {
-                    Fate::Found => {}
-                    Fate::Replaced => _ = changes.insert(*number, None),
-                    Fate::InOtherPartition => lost.push(*number),
+                if !Box::pin(origin.follow(workspace, key)).await? {
+                    changes.insert(*number, None);
                 }
             }
-        }
-        if !lost.is_empty() && !candidates.skips() {
-            let cause = "A row to be locked is no longer in the partition in which the query has read it.";
-            return Err(Refusal::Outdated.error().detail(cause));
         }
         let written = owners
             .iter()
             .zip(workspace.written_from(&keys, locked.epoch).await?);
-        let written = written.filter_map(|(number, is_written)| is_written.then_some(*number));
-        changes.extend(written.chain(lost).map(|number| (number, None)));
+        changes.extend(written.filter_map(|(number, is_written)| is_written.then_some((*number, None))));
         let Some(origin) = origin else {
             return Ok(changes);
         };

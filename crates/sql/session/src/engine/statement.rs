@@ -408,7 +408,9 @@ impl EngineSession {
         let Some(locked) = locked else {
             return Ok((rows, None));
         };
-        locked.lock_tables(frame, first).await?;
+        if first == 0 {
+            locked.lock_tables(frame).await?;
+        }
         let changes = locked.claim(frame, workspace, (0, first)).await?;
         let mut parts = Box::new(Parts::new(locked));
         parts.add(first, changes);

@@ -42,35 +42,29 @@ async fn a_cursor_that_skips_locks_only_the_rows_that_it_passes() {
 }
 
 #[tokio::test]
-async fn a_cursor_locks_and_rechecks_the_rows_that_it_passes() {
-    for rows in ["p", "p JOIN generate_series(1, 20) id USING (id)"] {
-        let script = format!(
-            "{TABLES}
-            a: BEGIN; DECLARE k CURSOR FOR SELECT id, n FROM {rows} WHERE n > 0 ORDER BY id FOR UPDATE OF p
-            c: {FREE} => 1 2 11 12
-            c: BEGIN; LOCK high NOWAIT => error 55P03
-            c: ROLLBACK
-            a: FETCH k => 1|10
-            c: {FREE} => 2 11 12
-            b: DELETE FROM p WHERE id = 2
-            b: BEGIN; UPDATE p SET n = 300 WHERE id = 11
-            a: FETCH k => waits
-            b: COMMIT
-            a resumes => 11|300
-            c: {FREE} => 12"
-        );
-        read_committed(&script).await;
-    }
+async fn a_cursor_that_skips_rechecks_a_join_and_fills_its_limit() {
+    let script = format!(
+        "{TABLES}
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id, n FROM p JOIN generate_series(1, 20) id USING (id) \
+            WHERE n > 0 ORDER BY id LIMIT 2 FOR UPDATE OF p SKIP LOCKED
+        a: FETCH k => 1|10
+        c: {FREE} => 2 11 12
+        b: DELETE FROM p WHERE id = 2; UPDATE p SET n = 300 WHERE id = 11
+        a: FETCH ALL k => 11|300
+        c: {FREE} => 12"
+    );
+    read_committed(&script).await;
 }
 
 #[tokio::test]
-async fn a_fetch_follows_a_row_only_within_its_partition() {
+async fn a_cursor_that_waits_loses_no_row_to_another_partition() {
     let script = format!(
         "{TABLES}
         a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM p ORDER BY id FOR UPDATE
-        b: UPDATE p SET id = 3 WHERE id = 1; UPDATE p SET id = 13 WHERE id = 2
-        a: FETCH k => 3
-        a: FETCH k => error 40001"
+        b: UPDATE p SET id = 13 WHERE id = 2 => waits
+        a: FETCH ALL k => 1 2 11 12
+        a: COMMIT
+        b resumes"
     );
     read_committed(&script).await;
 }

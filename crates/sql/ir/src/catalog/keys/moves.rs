@@ -17,7 +17,7 @@ const ARRIVAL: u8 = 1;
 /// What a pointer says about the row that had its key before.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Move {
-    /// It has gone to this key, in this step. If that is its own, it has left its partition.
+    /// It has gone to this key, in this step.
     To(Bytes, u128),
     /// Another row has come, so it was deleted.
     Replaced,

@@ -24,7 +24,6 @@ pub(in crate::engine) struct Deferrable {
     pub(super) recheck: Option<Recheck>,
     /// If it has a LIMIT: the query without locks. Its rows end with their partners and their keys.
     unlocked: Option<Query>,
-    has_partitions: bool,
 }
 
 /// What a query returns for one candidate.
@@ -50,11 +49,10 @@ pub(super) struct LockedScan {
 impl Deferrable {
     /// Also appends the partners to the columns of the query.
     pub(in crate::engine) fn of(query: &mut Query) -> Option<Self> {
-        let Plan::Lock(input, locks) = below_results(&mut query.plan) else {
+        let Plan::Lock(input, _) = below_results(&mut query.plan) else {
             return None;
         };
         let is_limited = matches!(&**input, Plan::Limit(_, limit) if limit.count.is_some());
-        let has_partitions = locks.iter().any(|lock| lock.table.is_partitioned());
         let recheck = Recheck::of(query);
         match &recheck {
             Some(recheck) => query.columns.extend_from_slice(&recheck.partners),
@@ -64,7 +62,6 @@ impl Deferrable {
         Some(Self {
             recheck,
             unlocked: is_limited.then(|| without_locks(query.clone())),
-            has_partitions,
         })
     }
 
@@ -104,11 +101,6 @@ impl Deferrable {
     /// compare locked rows.
     pub(super) fn reads_again(&self) -> bool {
         self.is_limited() || self.recheck.as_ref().is_some_and(|recheck| recheck.reads_tables)
-    }
-
-    /// Whether a fetch may need rows of a bulk load, which are in no snapshot.
-    pub(super) fn may_miss_loads(&self) -> bool {
-        self.reads_again() || self.has_partitions
     }
 
     /// The query for [further candidates](meridian_sql_executor::Candidates::extended).

@@ -34,16 +34,6 @@ pub(super) struct Origin {
     plan: OnceLock<Arc<plan::Plan>>,
 }
 
-/// Where the pointers of a row lead.
-pub(super) enum Fate {
-    /// To its last key, where it may have been deleted.
-    Found,
-    /// Another row has that key by now.
-    Replaced,
-    /// Nowhere, since an update has moved it out of its partition.
-    InOtherPartition,
-}
-
 /// The range of one row or pointer.
 fn range_of(key: &Bytes) -> (Bytes, Bytes) {
     (key.clone(), prefix_end(key))
@@ -119,8 +109,8 @@ impl Origin {
         Ok(layered.into_iter().chain(stored.map(|(key, _)| key)).min())
     }
 
-    /// Changes the key of a row into its last one.
-    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<Fate> {
+    /// Changes the key of a row into its last one. `false`: another row has that by now.
+    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<bool> {
         let mut range = Move::range(key, 0);
         while let Some(pointer) = self.first_write(workspace, vec![range.clone()]).await? {
             let reader = self.reader(workspace).await?;
@@ -130,16 +120,15 @@ impl Origin {
                 continue;
             }
             match Move::read(key, &pointer) {
-                Some(Move::To(new, _)) if new == *key => return Ok(Fate::InOtherPartition),
                 Some(Move::To(new, step)) => (range, *key) = (Move::range(&new, step + 1), new),
-                Some(Move::Replaced) => return Ok(Fate::Replaced),
+                Some(Move::Replaced) => return Ok(false),
                 None => {
                     let cause = "Another transaction has changed a primary key that is too long to follow.";
                     return Err(Refusal::Outdated.error().detail(cause));
                 }
             }
         }
-        Ok(Fate::Found)
+        Ok(true)
     }
 
     /// A frame inside that of a fetch, with the environment of the query. If the query reads again,

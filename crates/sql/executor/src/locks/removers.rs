@@ -139,7 +139,7 @@ impl ExecutionContext {
                     .iter()
                     .rev()
                     .take(noted.obstacles.len())
-                    .all(|known| known.key != obstacle.key)
+                    .all(|known| known.lock != obstacle.lock)
             {
                 noted.skipped.push(obstacle.clone());
             }

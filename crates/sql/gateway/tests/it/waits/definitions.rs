@@ -201,3 +201,21 @@ async fn a_streamed_copy_waits_for_a_new_partition() {
     sessions.run("b: COMMIT").await;
     assert_eq!(copy.await.unwrap(), 3_000);
 }
+
+#[tokio::test]
+async fn a_row_whose_error_is_caught_waits_for_its_new_partition() {
+    let caught = "DO 'BEGIN INSERT INTO s.p VALUES (5); EXCEPTION WHEN check_violation THEN NULL; END'";
+    for (begin, end) in [("", ""), ("b: BEGIN; SAVEPOINT s; ROLLBACK TO s", "b: COMMIT")] {
+        let script = format!(
+            "{SETUP}
+            a: BEGIN; {ADD_5}
+            {begin}
+            b: {caught} => waits
+            a: COMMIT
+            b resumes
+            {end}
+            a: SELECT k FROM s.p5 => 5"
+        );
+        read_committed(&script).await;
+    }
+}

@@ -395,6 +395,9 @@ impl ExecutionContext {
                 .into_iter()
                 .map(|storage| table_lock(storage, LockMode::RowShare)),
         );
+        if table.is_partitioned() {
+            Box::pin(self.await_new_partitions(table, &locks, env)).await?;
+        }
         self.wait_as(locks, Vec::new(), Waiting::of(&env.context), env)
             .await
     }

@@ -98,8 +98,19 @@ impl ExecutionContext {
     /// with a mode that conflicts with their changes.
     #[cold]
     pub fn note_definitions(&self, relations: impl IntoIterator<Item = (Oid, LockMode)>, env: &Env) {
+        let obstacles = self.definition_obstacles(relations, env);
+        if !obstacles.is_empty() {
+            self.note_obstacles(obstacles);
+        }
+    }
+
+    fn definition_obstacles(
+        &self,
+        relations: impl IntoIterator<Item = (Oid, LockMode)>,
+        env: &Env,
+    ) -> Vec<Obstacle> {
         if !self.locking.is_read_committed {
-            return;
+            return Vec::new();
         }
         let (catalog, mut obstacles) = (self.committed.as_ref().unwrap_or(&env.catalog), Vec::new());
         for (oid, mode) in relations {
@@ -114,9 +125,26 @@ impl ExecutionContext {
                 }
             }
         }
-        if !obstacles.is_empty() {
-            self.note_obstacles(obstacles);
+        obstacles
+    }
+
+    /// Comes before COPY asks for these locks: rows that are streamed cannot run again once one of
+    /// them has missed a new partition. An earlier writer of the table does not wait, since
+    /// PostgreSQL's PARTITION OF would be waiting for it.
+    pub(super) async fn await_new_partitions(
+        &self,
+        table: &Table,
+        locks: &[Lock],
+        env: &Env,
+    ) -> SqlResult<()> {
+        let (mut locks, waiting) = (locks.to_vec(), Waiting::of(&env.context));
+        self.transaction.held.retain_uncovered(&mut locks, waiting.tenure);
+        if !locks.contains(&table_lock(table.storage, LockMode::RowExclusive)) {
+            return Ok(());
         }
+        let obstacles = self.definition_obstacles([(table.oid, LockMode::RowExclusive)], env);
+        self.await_before(obstacles, true, locks, Vec::new(), waiting, env)
+            .await
     }
 
     /// Notes the row because of which ON CONFLICT DO NOTHING skips a new one.
@@ -168,7 +196,10 @@ impl ExecutionContext {
         self.want_only_causes();
         // The holder of a relation may yet need the locks that this statement is about to keep.
         if self.lacks_wanted(0) {
-            self.await_all(std::mem::take(&mut obstacles), env).await?;
+            let needed = self.needed_locks(env, &is_shared).unwrap_or_default();
+            let (relations, waiting) = (std::mem::take(&mut obstacles), Waiting::of(&env.context));
+            self.await_before(relations, true, needed.locks, needed.watched, waiting, env)
+                .await?;
         }
         // The holder of a table removes rows without their locks, so the table comes first.
         self.lock_writes(env, None, is_shared).await?;
@@ -189,9 +220,9 @@ impl ExecutionContext {
         self.await_busy(busy, env).await
     }
 
-    /// The same for the duplicates of skipped rows, and for undone writes. It tries the locks of
-    /// the written rows meanwhile, so that [`Self::lock_writes`] needs no second round trip. A wait
-    /// for those could close a cycle with a lock that it is only trying.
+    /// Waits for the removers of the duplicates of skipped rows, and for undone writes. It tries
+    /// the locks of the written rows meanwhile, so that [`Self::lock_writes`] needs no second round
+    /// trip. A wait for those could close a cycle with a lock that it is only trying.
     pub async fn await_skipped(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let needed = self.needed_locks(env, &is_shared).unwrap_or_default();
         let waiting = Waiting::of(&env.context);
@@ -202,14 +233,30 @@ impl ExecutionContext {
     /// The same before a request for these locks, which it must not hold while it waits.
     pub(super) async fn await_skipped_before(
         &self,
-        mut locks: Vec<Lock>,
-        mut watched: Vec<KeyRange>,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
         waiting: Waiting,
         env: &Env,
         is_shared: impl Fn(u32) -> bool,
     ) -> SqlResult<()> {
         let skipped = self.take_skipped(&locks, is_shared);
-        if skipped.is_empty() {
+        // Skipped rows are often busy ones, whose updates would restart each attempt.
+        self.await_before(skipped, self.attempt == 0, locks, watched, waiting, env)
+            .await
+    }
+
+    /// Waits for obstacles, and tries these locks in the same round trip. It keeps the locks only
+    /// if nothing is busy. `watches`: as for [`Self::busy_obstacles`].
+    async fn await_before(
+        &self,
+        obstacles: Vec<Obstacle>,
+        watches: bool,
+        mut locks: Vec<Lock>,
+        mut watched: Vec<KeyRange>,
+        waiting: Waiting,
+        env: &Env,
+    ) -> SqlResult<()> {
+        if obstacles.is_empty() {
             return Ok(());
         }
         let held = &self.transaction.held;
@@ -218,8 +265,7 @@ impl ExecutionContext {
         }
         watch_fences(locks.iter(), &mut watched);
         let (mark, written) = (held.mark(), held.try_in_order(locks.clone(), watched, waiting));
-        // Skipped rows are often busy ones, whose updates would restart each attempt.
-        let tried = self.busy_obstacles(skipped, self.attempt == 0, env);
+        let tried = self.busy_obstacles(obstacles, watches, env);
         let ((grant, refused), busy) = try_join(written, tried).await?;
         self.note_grant(&grant, likeliest_key(&locks));
         if !busy.is_empty() || !refused.is_empty() {

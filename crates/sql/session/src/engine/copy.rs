@@ -20,7 +20,6 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::progress::{Activity, Shown};
 use meridian_sql_types::session::{CopyFormat, CopyRow, Execution, Portal, Prepared};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
-use meridian_types::LockMode;
 
 use self::encoding::Decoder;
 use self::format::{Columns, Format, FormatKind};
@@ -239,13 +238,6 @@ impl EngineSession {
         let table = frame.binder("").copied_table(name)?;
         frame.binder("").require_copy_into(&table, &[])?;
         let start = self.statement_start().await?;
-        // Rows that are streamed cannot run again once one of them has missed a new partition.
-        if table.is_partitioned() {
-            frame
-                .run
-                .note_definitions([(table.oid, LockMode::RowExclusive)], &frame.env);
-            frame.run.await_obstacles(&frame.env, |_| true).await?;
-        }
         frame.run.lock_with_parents(&table, &frame.env).await?;
         self.restarts(start).await
     }

@@ -219,3 +219,34 @@ async fn a_row_whose_error_is_caught_waits_for_its_new_partition() {
         read_committed(&script).await;
     }
 }
+
+/// PostgreSQL's PARTITION OF would wait for `a`, so a wait of `a` could be a deadlock.
+#[tokio::test]
+async fn the_copy_of_an_earlier_writer_awaits_no_new_partition() {
+    let mut sessions = Sessions::with_far_owner().await;
+    let script = format!(
+        "{SETUP}
+        a: BEGIN; INSERT INTO s.p VALUES (1)
+        c: BEGIN; {ADD_5}
+        c: ALTER TABLE s.p ADD more int => waits"
+    );
+    sessions.run(&script).await;
+    let copy = sessions.client("a").copy_in::<_, Bytes>("COPY s.p FROM STDIN");
+    let mut sink = pin!(copy.await.unwrap());
+    sink.send("1\t0\n".into()).await.unwrap();
+    assert_eq!(sink.finish().await.unwrap(), 1);
+    sessions.run("a: COMMIT\nc resumes\nc: COMMIT").await;
+}
+
+#[tokio::test]
+async fn a_failed_update_holds_no_row_while_it_waits_for_its_table() {
+    let script = format!(
+        "{SETUP}
+        a: BEGIN; ALTER TABLE s.r DROP CONSTRAINT r_n_check
+        b: UPDATE s.r SET n = n - 1 WHERE id = 1 => waits
+        a: UPDATE s.r SET n = -5 WHERE id = 1; COMMIT
+        b resumes
+        a: SELECT n FROM s.r WHERE id = 1 => -6"
+    );
+    read_committed(&script).await;
+}

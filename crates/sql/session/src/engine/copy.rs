@@ -301,9 +301,15 @@ impl EngineSession {
             .iter()
             .any(|option| option.name.value == "format" && option.text().as_deref() == Ok("binary"));
         let destination = Destination::Copy { is_binary };
-        let nested = frame
+        let nested = match frame
             .nest_for(&frame.prepared.statement.text, body, destination)
-            .await?;
+            .await
+        {
+            Err(error) if Box::pin(self.finds_new_definitions(&frame.run, &frame.env, &error)).await? => {
+                return Ok(None);
+            }
+            nested => nested?,
+        };
         if nested.planned.columns.is_empty() && body.command() != Command::Select {
             return Err(SqlError::unsupported("COPY of a statement without RETURNING"));
         }

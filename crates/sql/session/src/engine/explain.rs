@@ -60,12 +60,21 @@ impl EngineSession {
         if is_alone {
             self.contention.begin_trace(&self.context);
         }
-        let mut earlier = Effects::default();
+        let (mut earlier, mut failures) = (Effects::default(), 0);
         let mut contender = Contender::default();
         loop {
             self.transaction().await?;
-            let frame = self.frame_after(prepared, params.clone(), earlier, 0)?;
-            let (mut explained, mut nested) = timed_plan(&frame, statement, options).await?;
+            let frame = self.frame_after(prepared, params.clone(), earlier, failures)?;
+            let (mut explained, mut nested) = match timed_plan(&frame, statement, options).await {
+                Err(error)
+                    if Box::pin(self.finds_new_definitions(&frame.run, &frame.env, &error)).await? =>
+                {
+                    self.context.objects.take_notices();
+                    (earlier, failures) = (frame.run.take_effects(), failures + 1);
+                    continue;
+                }
+                planned => planned?,
+            };
             if !options.is_analyzed {
                 return Ok(rows(explained, &nested, options));
             }

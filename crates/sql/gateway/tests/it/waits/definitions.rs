@@ -250,3 +250,25 @@ async fn a_failed_update_holds_no_row_while_it_waits_for_its_table() {
     );
     read_committed(&script).await;
 }
+
+#[tokio::test]
+async fn explain_and_copy_to_wait_for_a_new_column() {
+    // Only the new column's type can refuse this constant.
+    let query = "SELECT id FROM s.r WHERE more = 'x'";
+    for statement in [
+        format!("EXPLAIN {query}"),
+        format!("EXPLAIN ANALYZE {query}"),
+        format!("COPY ({query}) TO STDOUT"),
+    ] {
+        let script = format!(
+            "{SETUP}
+            a: BEGIN; {ADD_COLUMN}
+            b: {statement} => waits
+            c: BEGIN; SAVEPOINT s; ROLLBACK TO s; {statement} => waits
+            a: COMMIT
+            b resumes => error 22P02
+            c resumes => error 22P02"
+        );
+        read_committed(&script).await;
+    }
+}

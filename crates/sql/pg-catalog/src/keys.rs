@@ -121,9 +121,6 @@ pub(super) const fn part_name(column: &'static str) -> Key {
 /// The OID of a role that it names, and that is not built in.
 pub(super) const fn role_oid(column: &'static str) -> Key {
     costly(column, |catalog, wanted| {
-        // The tables of `pg_catalog` show the privileges of the snapshot.
-        let of_snapshot = catalog.without_overlay();
-        let catalog = of_snapshot.as_deref().unwrap_or(catalog);
         let roles = catalog.owners().chain(catalog.grantees());
         let roles = roles.filter(|name| wanted.has(&Datum::Oid(hashed_role_oid(name))));
         let objects = roles.flat_map(|name| catalog.objects_naming(name));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::role_settings::RoleSettings;
 use meridian_sql_ir::catalog::subscriptions::SubscriptionState;
-use meridian_sql_ir::catalog::{Database, Job, keys};
+use meridian_sql_ir::catalog::{Catalog, Database, Job, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::SystemScan;
 use meridian_sql_ir::privileges::inquiry::role_oid;
@@ -40,6 +40,13 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     },
 ];
 
+/// The catalog that a system relation shows. Dumps read the tables, and need the privileges of
+/// their snapshot. Views filter their rows by the newest ones.
+fn listed_catalog(relation: &Relation, env: &Env) -> Arc<Catalog> {
+    let of_snapshot = (!relation.is_view()).then(|| env.catalog.without_overlay());
+    of_snapshot.flatten().unwrap_or_else(|| env.catalog.clone())
+}
+
 impl ExecutionContext {
     /// The rows of a system relation.
     pub(crate) async fn system_rows(&self, scan: &SystemScan, env: &Arc<Env>) -> SqlResult<Vec<Row>> {
@@ -57,7 +64,7 @@ impl ExecutionContext {
         let (key, position) =
             key.ok_or_else(|| SqlError::internal("a lookup by a key that does not exist"))?;
         let wanted = wanted(lookup.test, &self.eval(&lookup.value, &[], env).await?);
-        let scope = (key.scope)(&env.catalog, &wanted);
+        let scope = (key.scope)(&listed_catalog(relation, env), &wanted);
         let mut rows = self.rows_within(relation, &scope, env).await?;
         if has_large_objects {
             rows.extend(self.comments_on_large_objects(wanted.oids().collect()).await?);
@@ -87,12 +94,7 @@ impl ExecutionContext {
             return rows(self, env, scope).await;
         }
         let mut env = env.clone();
-        // Dumps read the tables, and need one state. Views filter their rows by privileges.
-        if !relation.is_view()
-            && let Some(of_snapshot) = env.catalog.without_overlay()
-        {
-            env.catalog = of_snapshot;
-        }
+        env.catalog = listed_catalog(relation, &env);
         match relation.needs {
             Needs::Nothing | Needs::LastValues | Needs::LargeObjectComments | Needs::Waiting => {}
             Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,

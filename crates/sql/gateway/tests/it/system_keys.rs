@@ -70,6 +70,25 @@ async fn each_key_finds_all_rows_with_its_value() {
 }
 
 #[tokio::test]
+async fn a_key_finds_the_policies_and_privileges_that_the_snapshot_has() {
+    let (server, client) = connect().await;
+    rows(&client, "SET ROLE ann").await;
+    rows(&client, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+    let lookups = async || {
+        let text = "SELECT (SELECT count(*) FROM pg_policy WHERE polname = 'q'),
+            (SELECT count(*) FROM pg_policy WHERE oid = (SELECT max(oid) FROM pg_policy)),
+            (SELECT count(*) FROM pg_shdepend WHERE refobjid = 'bob'::regrole),
+            (SELECT count(*) FROM pg_policies WHERE policyname = 'q')";
+        rows(&client, text).await
+    };
+    assert_eq!(lookups().await, ["1|1|2|1"]);
+    let removal = "DROP POLICY q ON t; REVOKE SELECT (id) ON t FROM bob";
+    rows(&server.connect().await, removal).await;
+    // Only the view shows the newest privileges.
+    assert_eq!(lookups().await, ["1|1|2|0"]);
+}
+
+#[tokio::test]
 async fn questions_about_one_table_compute_no_rows_of_others() {
     let (_server, client) = connect().await;
     let queries = [

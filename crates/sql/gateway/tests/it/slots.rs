@@ -3,11 +3,12 @@
 mod positions;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_postgres::client::Connection;
 use meridian_sql::Context;
 use meridian_sql::conninfo::Conninfo;
-use meridian_sql::execute::slots::{NewSlot, PLUGIN};
+use meridian_sql::execute::slots::{Listing, NewSlot, PLUGIN};
 use meridian_sql::execute::{Releases, SessionLocks};
 use meridian_sql::liveness::Liveness;
 use meridian_sql::publisher::Publisher;
@@ -78,6 +79,36 @@ async fn a_slot_whose_changes_are_trimmed_is_lost_instead_of_skipping_them() {
     assert_eq!(rows(&sql, status).await, ["lost"]);
     let second = consumer(&server).await;
     assert_eq!(second.begin_copy(START).await.unwrap_err().code, "55000");
+}
+
+#[tokio::test]
+async fn an_idle_slot_follows_other_commits_but_not_that_of_the_head() {
+    let server = Server::open().await;
+    let (sql, client) = (server.connect().await, server.store());
+    let store = ClientStore::new(client.clone());
+    let restart = async || Listing::records(&store).await.unwrap().unwrap().slots[0].restart;
+    let of_job = |value: &str| format!("SELECT {value} FROM meridian.jobs WHERE job = 'wal head'");
+    rows(&sql, CREATE).await;
+    let first = restart().await;
+    for _ in 0..60 {
+        if restart().await > first {
+            break;
+        }
+        client.put("unrelated", "").await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert!(restart().await > first);
+
+    // Each move wakes the job again. Other jobs may still commit for a while.
+    for _ in 0..10 {
+        let before = restart().await;
+        let begun = rows(&sql, &of_job("runs + (state = 'running')::int")).await;
+        eventually(&sql, &of_job(&format!("runs > {}", begun[0])), "t").await;
+        if restart().await == before {
+            return;
+        }
+    }
+    panic!("every run of the job commits");
 }
 
 #[tokio::test]

@@ -18,10 +18,10 @@ use super::stored::ATTEMPTS;
 use super::{Anchor, Listing, Slot, Slots, WalReader, present};
 
 const FORMAT: u8 = 1;
-/// A younger head was just advanced by another node, whose job runs again after that commit.
+/// A younger head stays, so that the nodes do not all store one. Storing one takes less than this.
 const FRESH_NANOS: u64 = 5_000_000_000;
-/// The jobs of all nodes have seen a commit after so long. If they run later without another one,
-/// readers have filled the journal with leases, which the slots must pass too.
+/// The jobs that a commit wakes run within this time. A later run without a newer commit was woken
+/// by the leases that readers add to the journal. It moves the head, so that those can be trimmed.
 const NOTICED_NANOS: u64 = 60_000_000_000;
 /// After so long, the head is stored as far as it has come.
 const ADVANCE_TIMEOUT_MS: u64 = 60_000;
@@ -140,7 +140,7 @@ async fn next_head(
         let mut reader = WalReader::new(store, latest);
         while reader.anchor.at <= last_commit {
             match reader.step().await? {
-                // The log has only events and heads.
+                // A commit that is in the log without events has stored the head.
                 Some(commit) if commit.timestamp == last_commit && commit.events.is_empty() => {
                     return Ok(None);
                 }

@@ -48,7 +48,7 @@ impl ExecutionContext {
                 }
                 let mut rows = self.rows(input, env.clone());
                 while let Some(batch) = rows.try_next().await? {
-                    if let Some(Demand::First(wanted)) = &mut demand {
+                    if let Some(Demand::First(wanted) | Demand::Filtered(wanted)) = &mut demand {
                         *wanted = wanted.saturating_sub(batch.len());
                     }
                     out.send(batch).await;

@@ -2,7 +2,7 @@
 //! rows that the reader never gets to.
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::plan::{Plan, SetOperation};
+use meridian_sql_ir::plan::{JoinKind, Plan, SetOperation};
 
 use crate::ExecutionContext;
 
@@ -17,6 +17,9 @@ pub enum Demand {
     All,
     /// So many, and further ones singly.
     First(usize),
+    /// So many, and further ones for those that an operator drops. Then each request adds a quarter
+    /// to the locked rows, since a round trip for each would make a selective filter slow.
+    Filtered(usize),
     /// By a loop that may end early.
     Loop,
 }
@@ -27,8 +30,18 @@ impl Demand {
         match self {
             Self::All => None,
             Self::First(rows) => Some(rows.saturating_sub(sent).max(1)),
+            Self::Filtered(rows) if sent < rows => Some(rows - sent),
+            Self::Filtered(_) => Some((sent / 4).max(1)),
             Self::Loop if sent < FIRST_OF_LOOP => Some(FIRST_OF_LOOP - sent),
             Self::Loop => Some(LATER_OF_LOOP - (sent - FIRST_OF_LOOP) % LATER_OF_LOOP),
+        }
+    }
+
+    /// The demand on the input of an operator that can drop rows.
+    fn filtered(self) -> Self {
+        match self {
+            Self::First(rows) => Self::Filtered(rows),
+            other => other,
         }
     }
 }
@@ -40,20 +53,16 @@ pub(super) fn clause_id(input: &Plan) -> usize {
 
 impl ExecutionContext {
     /// Comes right before a plan starts. Tells the locking clause that gives it its rows, if there
-    /// is one, how they are read. Each row that an operator between them drops can cost a round
-    /// trip. The search ends where PostgreSQL reads ahead too.
-    pub fn note_demand(&self, mut plan: &Plan, demand: Demand) {
+    /// is one, how they are read. The search ends at an operator that may read ahead.
+    pub fn note_demand(&self, mut plan: &Plan, mut demand: Demand) {
         // Nothing may act on a row whose lock is deferred.
         let may_act = demand != Demand::All;
         let noted = loop {
             plan = match plan {
                 Plan::Project(input, exprs) if may_act || !exprs.iter().any(Expr::can_wait) => input,
-                Plan::Filter(input, _)
-                | Plan::ProjectSet(input, _)
-                | Plan::With { body: input, .. }
-                | Plan::Snapshot(input)
-                    if may_act =>
-                {
+                Plan::With { body: input, .. } | Plan::Snapshot(input) if may_act => input,
+                Plan::Filter(input, _) | Plan::ProjectSet(input, _) if may_act => {
+                    demand = demand.filtered();
                     input
                 }
                 // A hash join that spills reads all left rows before it returns one.
@@ -63,6 +72,9 @@ impl ExecutionContext {
                         && (join.is_lateral
                             || join.lookup.as_ref().is_some_and(|lookup| lookup.is_expected)) =>
                 {
+                    if join.kind != JoinKind::Left {
+                        demand = demand.filtered();
+                    }
                     &join.left
                 }
                 // These start their inputs later, and pass the demand on then.

@@ -50,6 +50,11 @@ async fn a_query_locks_only_the_rows_that_are_read() {
                 format!("SELECT FROM ({ALL} LIMIT 200) s WHERE id % 3 = 0 LIMIT 1 OFFSET 1"),
                 6,
             ),
+            // The last request is for rows 42 to 51.
+            (
+                format!("SELECT FROM ({ALL} LIMIT 200) s WHERE id % 45 = 0 LIMIT 1"),
+                51,
+            ),
             (
                 format!("SELECT FROM (SELECT generate_series(id, id) FROM ({ALL}) s) g LIMIT 1"),
                 1,

@@ -786,6 +786,39 @@ async fn a_locking_join_computes_no_unused_column() {
 }
 
 #[tokio::test]
+async fn a_locking_join_computes_a_column_only_where_it_is_needed() {
+    for ratios in [
+        "(SELECT id, 6 / (id - 1) AS ratio FROM child) c",
+        "((SELECT id, 6 / (id - 1) AS ratio FROM child) c JOIN child d USING (id))",
+    ] {
+        let query = format!(
+            "SELECT CASE WHEN id > 1 THEN n + ratio END FROM t JOIN {ratios} USING (id) ORDER BY id FOR UPDATE OF t"
+        );
+        let script = format!(
+            "
+            a: {CHILDREN}
+            a: {query} => NULL 26 33 42
+            a: BEGIN; DECLARE k CURSOR FOR {query}; FETCH k => NULL
+            b: UPDATE t SET n = 100 WHERE id = 3; DELETE FROM child WHERE id = 3
+            a: FETCH ALL k => 26 103 42"
+        );
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_recheck_of_a_self_join_keeps_the_unlocked_side() {
+    read_committed(
+        "
+        a: BEGIN; DECLARE k CURSOR FOR SELECT * FROM (SELECT id, n FROM t) one \
+            JOIN (SELECT id, n, n + 1 FROM t) other USING (id) WHERE id < 3 ORDER BY id FOR UPDATE OF one
+        b: UPDATE t SET n = n + 5
+        a: FETCH ALL k => 1|15|10|11 2|25|20|21",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_portal_with_a_join_and_a_limit_locks_the_rows_of_each_part() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(&format!("a: {CHILDREN}")).await;

@@ -187,6 +187,8 @@ impl Inputs {
         let is_locked = !columns.is_disjoint(&self.keys);
         // The conditions of a LATERAL subquery may no longer hold either.
         let may_change = is_locked || !plan.free_columns().is_empty();
+        // A computed partner could fail in a row for which a CASE does not need it.
+        let is_rechecked = may_change || !is_nullable && computes(plan);
         with_stack(|| match plan {
             Plan::Sort(input, _) if may_change => {
                 *plan = input.take();
@@ -194,7 +196,7 @@ impl Inputs {
             }
             // It would compute values from the NULLs that stand for a missing row.
             Plan::Project(..) if may_change && is_nullable => None,
-            Plan::Project(input, computed) if may_change => {
+            Plan::Project(input, computed) if is_rechecked => {
                 for (id, value) in computed.iter().rev() {
                     if self.used.contains_key(id) {
                         self.note_used(value);
@@ -205,7 +207,7 @@ impl Inputs {
                 *plan = input.take().project(std::mem::take(computed));
                 Some(())
             }
-            Plan::Filter(input, condition) if may_change => {
+            Plan::Filter(input, condition) if is_rechecked => {
                 self.note_used(condition);
                 self.cut(input, is_nullable)
             }
@@ -216,7 +218,7 @@ impl Inputs {
                 self.cut(body, is_nullable)
             }
             Plan::Barrier(input) if may_change => self.cut(input, is_nullable),
-            Plan::Join(join) if may_change && join.kind != JoinKind::Full => {
+            Plan::Join(join) if is_rechecked && join.kind != JoinKind::Full => {
                 join.condition
                     .iter()
                     .for_each(|condition| self.note_used(condition));
@@ -234,6 +236,18 @@ impl Inputs {
             }
         })
     }
+}
+
+/// Whether a plan has a computed column that the optimizer can move to where it is used.
+fn computes(plan: &Plan) -> bool {
+    with_stack(|| match plan {
+        Plan::Project(input, columns) => {
+            columns.iter().any(|(_, value)| value.as_var().is_none()) || computes(input)
+        }
+        Plan::Filter(input, _) => computes(input),
+        Plan::Join(join) => computes(&join.left) || computes(&join.right),
+        _ => false,
+    })
 }
 
 /// Lets each [`Plan::Input`] take these columns from the first parameters.

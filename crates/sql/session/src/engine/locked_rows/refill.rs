@@ -22,7 +22,7 @@ struct State {
     candidates: Arc<Candidates>,
     /// The query has no others.
     is_complete: bool,
-    /// For each claimed row, the number of its candidate. Beyond the reader's position they are void.
+    /// For each claimed row, its candidate's number. Those beyond the reader's position are void.
     taken: Vec<usize>,
 }
 

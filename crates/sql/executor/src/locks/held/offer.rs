@@ -77,7 +77,9 @@ impl State {
 impl HeldLocks {
     /// Offers the locks that the running statement takes from now on.
     pub(crate) fn begin_offer(&self) {
-        self.offered_from.fetch_min(self.mark(), Relaxed);
+        if self.offered_from.load(Relaxed) == NO_OFFER {
+            self.offered_from.store(self.mark(), Relaxed);
+        }
     }
 
     /// Offers the packed locks that a [restarted](Self::restart_statement) statement has kept.

@@ -48,7 +48,8 @@ impl EngineSession {
             let mut restarts = false;
             if let Some(start) = start {
                 result = self.lock_after(&frame, result).await;
-                // The checks may precede the triggers, which can give up their locks only here.
+                // PostgreSQL may run a deferred check before these triggers. So the check waits
+                // now, while the triggers can still give up their locks and run again.
                 let is_current = |open: &&TransactionState| result.is_ok() && !open.scope.held.is_outdated();
                 if let Some(open) = self.open.as_ref().filter(is_current) {
                     let is_shared = |storage| open.is_open_to_others(storage);

@@ -54,9 +54,9 @@ pub(crate) struct Offer {
     mark: usize,
     /// Those before this one come from earlier requests, on which the statement has acted.
     own: usize,
-    /// The snapshot in which it has done so.
+    /// The snapshot of the statement.
     snapshot: u64,
-    /// The promised ones among them that were given up.
+    /// The promised locks of earlier requests that were given up, except packed ones.
     owed: Vec<Lock>,
     has_given_up: bool,
 }
@@ -109,7 +109,8 @@ impl HeldLocks {
 
     /// Like [`Self::take`] or, if it `packs`, [`Self::take_packed`], for a patient request. If it
     /// gives up locks of earlier requests, the statement is outdated. It still takes the promised
-    /// ones again, since a routine goes on under them, and may have lasting effects.
+    /// ones again, since a routine goes on under them, and may have lasting effects. Packed ones
+    /// return only with its next attempt.
     pub(crate) async fn take_offering(
         &self,
         locks: Vec<Lock>,

@@ -31,6 +31,13 @@ PAGES = [
     "docs/tutorial.md",
     "docs/sql-tutorial.md",
     "docs/operations.md",
+    "docs/setup.md",
+    "docs/upgrade.md",
+    "docs/scaling.md",
+    "docs/ranges.md",
+    "docs/repair.md",
+    "docs/faults.md",
+    "docs/older-disk.md",
     "docs/archive.md",
     "docs/security.md",
 ]

@@ -30,7 +30,7 @@ pub use meridian_sql_binder as bind;
 pub use meridian_sql_executor as execute;
 pub use meridian_sql_functions as functions;
 pub use meridian_sql_ir::{
-    catalog, events, expr, function, liveness, logical, plan, privileges, pushdown, store,
+    catalog, events, expr, function, liveness, logical, plan, privileges, pushdown, store, system,
 };
 pub use meridian_sql_jobs as jobs;
 pub use meridian_sql_monitor::{figure, peers};

@@ -7,6 +7,7 @@ use meridian_sql::builtins;
 use meridian_sql::catalog::{INFORMATION_SCHEMA, PG_CATALOG};
 use meridian_sql::function::{Descriptor, Implementation};
 use meridian_sql::settings::{Access, Effect, SETTINGS, Setting, ValueType};
+use meridian_sql::system::{Needs, Relation};
 use meridian_sql::types::{BUILT_IN, Category};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/sql-reference.md");
@@ -158,9 +159,12 @@ fn settings() -> String {
 }
 
 fn relations() -> String {
+    // The executor supplies the rows of locks and slots, so their declarations have none.
+    let has_no_rows =
+        |relation: &Relation| relation.is_empty && !matches!(relation.needs, Needs::Locks | Needs::Slots);
     let of = |schema, is_empty| {
         let all = builtins().relations();
-        all.filter(move |relation| relation.schema == schema && relation.is_empty == is_empty)
+        all.filter(move |relation| relation.schema == schema && has_no_rows(relation) == is_empty)
             .map(|relation| relation.name)
     };
     let mut text = String::new();

@@ -18,7 +18,7 @@ use crate::engine::retained::STATEMENT_BYTES;
 const MAX_STEPS: usize = 1_000;
 const MAX_BYTES: usize = 64 << 20;
 
-/// Why a transaction is not replayed. docs/sql.md lists the reasons.
+/// Why a transaction is not replayed. docs/sql-concurrency.md lists the reasons.
 #[derive(Clone)]
 pub(in crate::engine) enum NoReplay {
     /// It has used this statement or feature, whose effect the log does not have.

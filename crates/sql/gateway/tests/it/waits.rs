@@ -25,6 +25,7 @@ mod packed;
 mod partition_reads;
 mod partitions;
 mod pending_detach;
+mod pleas;
 mod publications;
 mod read_committed;
 mod release;

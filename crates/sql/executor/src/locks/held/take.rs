@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::pin::pin;
 
 use futures::future::{Either, select};
 use meridian_sql_ir::store::{LockWatch, Locker, likeliest_key};
@@ -269,7 +270,7 @@ impl HeldLocks {
     }
 
     /// The same through one of its lockers. After a deadlock it asks again, as long as a member of
-    /// the cycle offers locks.
+    /// the cycle offers locks. One timeout covers all these requests.
     pub(super) async fn ask(
         &self,
         locker: &dyn Locker,
@@ -282,46 +283,52 @@ impl HeldLocks {
         // The engine's own limits bound how long it holds other locks, so they include the transit.
         let is_own_limit = waiting.tenure == Tenure::Tentative || waiting.wait == LockWait::Together;
         let watch = LockWatch::new(self.observer.as_deref());
-        let (mut timeout_ms, mut kept_plea) = (waiting.timeout_ms, None);
-        loop {
-            let request = LockRequest {
-                locks: locks.to_vec(),
-                watched: match waiting.wait {
-                    LockWait::Never { .. } => std::mem::take(&mut watched),
-                    _ => watched.clone(),
-                },
-                wait: waiting.wait,
-                is_firm: waiting.tenure >= Tenure::Firm,
-            };
-            let asked = match is_awaited {
-                true => watch.lock(locker, request, is_promised, timeout_ms),
-                false => watch.lock_unawaited(locker, request, timeout_ms),
-            };
-            let outcome = match timeout_ms {
-                millis @ 1.. if is_own_limit => match select(asked, self.store.sleep(millis)).await {
-                    Either::Left((outcome, _)) => Some(outcome),
-                    Either::Right(_) => None,
-                },
-                millis => watch.within_timeout(asked, &*self.store, millis).await,
-            };
-            let Some(outcome) = outcome else { break };
-            let cycle = match outcome? {
-                LockOutcome::Granted(grant) => return Ok(Some(grant)),
-                LockOutcome::Deadlock { cycle } => cycle,
-                // The transaction has seen a cluster version with locks.
-                LockOutcome::Unsupported if is_promised => return Err(Refusal::UnknownVersion.error()),
-                LockOutcome::Unsupported => return Ok(None),
-            };
-            let Some(plea) = Box::pin(plead(&*self.store, &cycle)).await else {
-                return Err(deadlock(&cycle));
-            };
-            drop(kept_plea.replace(plea));
-            watch.resume();
-            self.store.sleep(PLEA_PAUSE_MS).await;
-            if (1..=PLEA_PAUSE_MS).contains(&timeout_ms) {
-                break;
+        let timeout_ms = waiting.timeout_ms;
+        let answer = pin!(async {
+            let mut kept_plea = None;
+            loop {
+                let request = LockRequest {
+                    locks: locks.to_vec(),
+                    watched: match waiting.wait {
+                        LockWait::Never { .. } => std::mem::take(&mut watched),
+                        _ => watched.clone(),
+                    },
+                    wait: waiting.wait,
+                    is_firm: waiting.tenure >= Tenure::Firm,
+                };
+                let asked = match is_awaited {
+                    true => watch.lock(locker, request, is_promised, timeout_ms),
+                    false => watch.lock_unawaited(locker, request, timeout_ms),
+                };
+                let cycle = match asked.await? {
+                    LockOutcome::Granted(grant) => return Ok(Some(grant)),
+                    LockOutcome::Deadlock { cycle } => cycle,
+                    // The transaction has seen a cluster version with locks.
+                    LockOutcome::Unsupported if is_promised => return Err(Refusal::UnknownVersion.error()),
+                    LockOutcome::Unsupported => return Ok(None),
+                };
+                let Some(plea) = Box::pin(plead(&*self.store, &cycle)).await else {
+                    return Err(deadlock(&cycle));
+                };
+                drop(kept_plea.replace(plea));
+                watch.resume();
+                self.store.sleep(PLEA_PAUSE_MS).await;
             }
-            timeout_ms = timeout_ms.saturating_sub(PLEA_PAUSE_MS);
+        });
+        let answer = match timeout_ms {
+            0 => return answer.await,
+            _ if is_own_limit => match select(answer, self.store.sleep(timeout_ms)).await {
+                Either::Left((answer, _)) => Some(answer),
+                Either::Right(_) => None,
+            },
+            _ => {
+                watch
+                    .within_timeout(Box::pin(answer), &*self.store, timeout_ms)
+                    .await
+            }
+        };
+        if let Some(answer) = answer {
+            return answer;
         }
         watch.blame(likeliest_key(locks));
         self.state.lock().timeouts += usize::from(!is_own_limit);

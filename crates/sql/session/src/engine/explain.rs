@@ -69,6 +69,8 @@ impl EngineSession {
                 Err(error)
                     if Box::pin(self.finds_new_definitions(&frame.run, &frame.env, &error)).await? =>
                 {
+                    let held = &frame.run.transaction.held;
+                    held.restart_statement(held.mark());
                     self.context.objects.take_notices();
                     (earlier, failures) = (frame.run.take_effects(), failures + 1);
                     continue;

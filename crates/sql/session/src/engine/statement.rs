@@ -246,6 +246,9 @@ impl EngineSession {
                 Err(error)
                     if Box::pin(self.finds_new_definitions(&frame.run, &frame.env, &error)).await? =>
                 {
+                    if let Some((held, mark)) = &held {
+                        held.restart_statement(*mark);
+                    }
                     self.block.group.restart();
                     self.context.objects.take_notices();
                     attempt += 1;

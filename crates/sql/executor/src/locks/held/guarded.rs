@@ -87,7 +87,8 @@ impl HeldLocks {
 
     /// Takes locks on rows whose order in the application is unknown. The holder of one may go on
     /// to need any other, so a wait that could be part of a deadlock is for one of them alone.
-    /// That is so only once, because it loses its place in the queues of the others.
+    /// That is so only once, because it loses its place in the queues of the others. After that, or
+    /// together with other locks, it [offers](Self::take_offered) those that it holds meanwhile.
     async fn take_unordered(
         &self,
         locks: Vec<Lock>,
@@ -96,16 +97,19 @@ impl HeldLocks {
         may_give_up: bool,
     ) -> SqlResult<Option<Grant>> {
         let are_rows = locks.iter().all(|lock| keys::index_of(&lock.key.0).is_some());
-        if locks.len() < 2 || !(are_rows || may_give_up) || !self.unconfirmed().is_empty() {
+        if locks.len() < 2 || !self.unconfirmed().is_empty() {
             return self.take(locks, watched, waiting).await;
         }
-        let (mark, mut together, mut trying, mut alone) = (self.mark(), waiting, waiting, waiting);
-        together.wait = LockWait::Together;
+        if !(are_rows || may_give_up) {
+            return self.take_offered(locks, watched, waiting).await;
+        }
+        let (mark, mut trying, mut alone) = (self.mark(), waiting, waiting);
         if !(1..=TENTATIVE_MS).contains(&waiting.timeout_ms) {
             // It holds those of one range while it waits in the next, but ends before any search.
             let brief = Waiting {
+                wait: LockWait::Together,
                 timeout_ms: TENTATIVE_MS,
-                ..together
+                ..waiting
             };
             match self.take(locks.clone(), watched.clone(), brief).await {
                 Err(error) if error.code == state::LOCK_NOT_AVAILABLE => self.release_tentative(&locks).await,
@@ -129,7 +133,7 @@ impl HeldLocks {
         }
         match may_give_up {
             true => Ok(None),
-            false => self.take(locks, watched, together).await,
+            false => self.take_offered(locks, watched, waiting).await,
         }
     }
 

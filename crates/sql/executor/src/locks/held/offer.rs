@@ -61,6 +61,18 @@ pub(crate) struct Offer {
     has_given_up: bool,
 }
 
+impl Offer {
+    fn new(mark: usize, own: usize, snapshot: u64) -> Self {
+        Self {
+            mark,
+            own,
+            snapshot,
+            owed: Vec::new(),
+            has_given_up: false,
+        }
+    }
+}
+
 impl State {
     fn holds_since(&self, mark: usize) -> bool {
         self.held.values().any(|hold| hold.number >= mark)
@@ -98,13 +110,7 @@ impl HeldLocks {
     /// What the next request of a statement with this snapshot offers, if anything.
     pub(crate) fn offer(&self, snapshot: u64) -> Option<Offer> {
         let mark = self.offered_from.load(Relaxed);
-        (mark != NO_OFFER).then(|| Offer {
-            mark,
-            own: self.mark(),
-            snapshot,
-            owed: Vec::new(),
-            has_given_up: false,
-        })
+        (mark != NO_OFFER).then(|| Offer::new(mark, self.mark(), snapshot))
     }
 
     /// Like [`Self::take`] or, if it `packs`, [`Self::take_packed`], for a patient request. If it
@@ -143,6 +149,25 @@ impl HeldLocks {
                 return Ok(grant);
             }
         }
+    }
+
+    /// Like [`Self::take`], for a commit whose locks are not in the application's order. It offers
+    /// them, but none of those that it had before.
+    pub(super) async fn take_offered(
+        &self,
+        mut locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        mut waiting: Waiting,
+    ) -> SqlResult<Option<Grant>> {
+        if waiting.wait == LockWait::Together {
+            waiting.wait = LockWait::Briefly;
+        }
+        locks = self.state.lock().missing(locks, waiting.tenure);
+        if locks.len() < 2 {
+            return self.take(locks, watched, waiting).await;
+        }
+        let offer = Offer::new(self.mark(), self.mark(), 0);
+        Box::pin(self.take_offering(locks, watched, waiting, offer, false)).await
     }
 
     /// Takes locks in their order, and waits for each busy one by a request of its own, so that it

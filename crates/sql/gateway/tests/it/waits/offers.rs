@@ -1,6 +1,6 @@
 //! A statement that may lock out of PostgreSQL's order gives its locks up rather than deadlock.
 
-use super::script::{Sessions, read_committed};
+use super::script::{Sessions, eventually, read_committed};
 
 /// These tables lie in another range than `t`, unless there is only one.
 const TABLES: &str = "a: CREATE TABLE item (id int PRIMARY KEY); INSERT INTO item VALUES (1), (2)
@@ -252,4 +252,88 @@ async fn a_statement_gives_way_only_sixteen_times() {
     }
     let end = format!("b: {LOCK_PART} => error 40P01\na resumes\na: COMMIT; {SUM} => 42");
     sessions.run(&end).await;
+}
+
+/// The commit loses a row each time that it waits for the other, and at last waits for both.
+#[tokio::test]
+async fn a_refused_commit_gives_up_the_rows_of_one_range_while_it_waits_in_another() {
+    // There the commit keeps the first row.
+    if is_postgres() {
+        return;
+    }
+    let rows = ["item", "t"].map(|table| format!("SELECT FROM {table} WHERE id = 1 FOR UPDATE"));
+    // Its first wait for both rows ends within a second. The later waiter is told of a cycle.
+    let has_waited = "SELECT count(*) > 0 FROM pg_locks \
+        WHERE NOT granted AND waitstart < clock_timestamp() - interval '1 s'";
+    for (first, second) in [(&rows[0], &rows[1]), (&rows[1], &rows[0])] {
+        let mut sessions = Sessions::read_committed().await;
+        let begin = format!(
+            "{TABLES}
+            a: CREATE TABLE pair (item int REFERENCES item INITIALLY DEFERRED, \
+                t int REFERENCES t INITIALLY DEFERRED)
+            b: BEGIN; {first}
+            a: BEGIN; INSERT INTO pair VALUES (1, 1)
+            a: COMMIT => waits
+            c: BEGIN; {second}
+            b: COMMIT
+            a waits for c"
+        );
+        let turn = format!("b: BEGIN; {first}\nc: COMMIT\na waits for b");
+        for script in [begin, turn] {
+            sessions.run(&script).await;
+            eventually(sessions.client("b"), has_waited, "t").await;
+        }
+        let end = format!("b: {second}; COMMIT\na resumes\na: TABLE pair => 1|1");
+        sessions.run(&end).await;
+    }
+}
+
+/// PostgreSQL's commit waits for the table first.
+#[tokio::test]
+async fn a_refused_commit_gives_up_a_row_while_it_waits_for_a_table() {
+    for (locked, other) in [("item", "t"), ("t", "item")] {
+        let row = format!("SELECT FROM {other} WHERE id = 1 FOR UPDATE");
+        let script = format!(
+            "{TABLES}
+            a: CREATE TABLE pair (x int REFERENCES {locked} INITIALLY DEFERRED, \
+                y int REFERENCES {other} INITIALLY DEFERRED)
+            a: SET deadlock_timeout = '1h'; BEGIN; INSERT INTO pair VALUES (1, 1)
+            c: BEGIN; {row}
+            a: COMMIT => waits
+            b: BEGIN; LOCK {locked} IN EXCLUSIVE MODE
+            c: COMMIT
+            a waits for b
+            b: {row}; COMMIT
+            a resumes
+            a: TABLE pair => 1|1"
+        );
+        if !is_postgres() {
+            read_committed(&script).await;
+        }
+    }
+}
+
+/// Only a statement that has run before offers the packed locks that its transaction has.
+#[tokio::test]
+async fn a_statement_that_has_waited_for_a_definition_gives_up_no_earlier_locks() {
+    let mut sessions = Sessions::read_committed().await;
+    let many = "a: CREATE TABLE many (id int PRIMARY KEY); SET deadlock_timeout = '1h'
+        a: INSERT INTO many SELECT generate_series(1, 10100)";
+    sessions.run(&format!("{TABLES}\n{many}")).await;
+    for prefix in ["", "EXPLAIN ANALYZE"] {
+        let script = format!(
+            "
+            a: BEGIN; SELECT count(*) FROM (SELECT FROM many FOR UPDATE) s => 10100
+            b: BEGIN; ALTER TABLE item ADD more int
+            c: BEGIN; {TALLY}
+            a: {prefix} UPDATE t SET n = (SELECT max(more) FROM item) WHERE id = 4 => waits
+            b: COMMIT
+            a waits for c
+            c: SELECT FROM many WHERE id = 1 FOR UPDATE => error 40P01
+            c: ROLLBACK"
+        );
+        sessions.run(&script).await;
+        assert!(!sessions.resume("a").await.starts_with("error"));
+        sessions.run("a: ROLLBACK; ALTER TABLE item DROP more").await;
+    }
 }

@@ -238,7 +238,8 @@ impl ExecutionContext {
     /// From here on, the statement may take its locks in another order than PostgreSQL. So it gives
     /// them up rather than be part of a deadlock.
     pub(crate) fn leave_order(&self) {
-        if self.locking.is_read_committed {
+        // A rehearsal has no snapshot, and must not begin an offer for the statement that runs.
+        if self.locking.is_read_committed && self.locking.snapshot.is_some() {
             self.transaction.held.begin_offer();
         }
     }

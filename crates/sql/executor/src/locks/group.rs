@@ -44,14 +44,12 @@ impl ExecutionContext {
             watched,
             speculative,
         } = own;
-        // The requests of a group offer no locks.
         if locks.is_empty()
-            || self.transaction.held.offer(self.since()).is_some()
             || plan.is_some_and(|plan| self.needs_no_grant(plan, locks, watched, &env.catalog))
         {
             return Ok(false);
         }
-        if !speculative.is_empty() {
+        if !speculative.is_empty() || self.transaction.held.offer(self.since()).is_some() {
             // Only a request that waits in order tells whether the owners are near.
             return Ok(true);
         }

@@ -293,9 +293,19 @@ impl Engine {
         state: &Arc<Mutex<SequenceState>>,
         earlier: Effects,
     ) -> ExecutionContext {
+        open.scope.held.end_offer();
+        self.further_run(open, state, earlier)
+    }
+
+    /// The same while another statement runs, which goes on offering its locks.
+    pub(super) fn further_run(
+        &self,
+        open: &TransactionState,
+        state: &Arc<Mutex<SequenceState>>,
+        earlier: Effects,
+    ) -> ExecutionContext {
         open.log.sequences_before.get_or_init(|| state.lock().clone());
         open.show_catalogs();
-        open.scope.held.end_offer();
         let mut run = ExecutionContext::new(
             open.txn.clone(),
             self.session_scope(open, state),

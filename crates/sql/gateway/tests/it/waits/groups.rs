@@ -146,3 +146,21 @@ async fn a_group_sees_the_commits_before_its_grant() {
     let found = answer(sessions.client("c"), "SELECT n FROM t ORDER BY id").await;
     assert_eq!(found, "20 30 50 50");
 }
+
+/// The second cascade waits after its rehearsal, and holds the first of its parts meanwhile.
+#[tokio::test]
+async fn a_cascade_begins_a_group_and_still_gives_up_its_locks() {
+    let later = updates(&[1, 2]);
+    let script = format!(
+        "
+        a: CREATE TABLE item (id int PRIMARY KEY); INSERT INTO item VALUES (1), (2), (3)
+        a: CREATE TABLE part (id int PRIMARY KEY, item int REFERENCES item ON DELETE CASCADE)
+        a: INSERT INTO part VALUES (1, 1), (2, 2), (3, 2)
+        b: BEGIN; DELETE FROM item WHERE id = 1; {later}; COMMIT => 11 21
+        a: BEGIN; SELECT FROM part WHERE id = 3 FOR UPDATE
+        b: BEGIN; DELETE FROM item WHERE id = 2; {later}; COMMIT => waits
+        a: SELECT FROM part WHERE id = 2 FOR UPDATE; COMMIT
+        b resumes => 12 22"
+    );
+    run(&script, 2).await;
+}

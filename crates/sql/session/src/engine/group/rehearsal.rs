@@ -180,7 +180,7 @@ impl<'a> Rehearsal<'a> {
         };
         let mut run = self
             .engine
-            .new_run(self.open, &Arc::default(), Effects::default());
+            .further_run(self.open, &Arc::default(), Effects::default());
         run.transaction = self.scope.clone();
         Arc::make_mut(&mut run.session).definitions = &NoActions;
         run.locking.snapshot = None;

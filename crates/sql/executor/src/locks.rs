@@ -260,6 +260,7 @@ impl ExecutionContext {
         if !self.locking.is_read_committed || self.locking.snapshot.is_none() {
             return Ok(());
         }
+        self.expect_later_locks();
         self.note_overtaking();
         let is_shared = |storage| self.is_shared_table(storage, env);
         if self.has_skipped(true) {

@@ -103,6 +103,7 @@ impl ExecutionContext {
                 )),
             );
         }
+        self.expect_later_locks();
         let mut inner = self.nested();
         inner.nesting.depth += 1;
         let Targets(first, others) = &*self.targets.lock();
@@ -117,6 +118,7 @@ impl ExecutionContext {
     /// For a procedure that had the `earlier` run, and goes on in the transaction of this one.
     #[must_use]
     pub fn continuing(&self, earlier: &Self) -> Self {
+        self.expect_later_locks();
         let mut inner = self.nested();
         inner.nesting.depth = earlier.nesting.depth;
         inner

@@ -241,6 +241,8 @@ pub(crate) struct StatementScope {
     pub(crate) statistics: Mutex<StatisticsSnapshot>,
     pub(crate) write_locks: Mutex<WriteLocks>,
     pub(crate) changed_rows: Mutex<Vec<Lock>>,
+    /// See [`ExecutionContext::expect_later_locks`].
+    pub(crate) may_lock_later: AtomicBool,
     /// How many runs it has had.
     runs: AtomicU64,
     /// For the storage of each table that a nested run has written, the number of the newest one.
@@ -326,6 +328,7 @@ impl ExecutionContext {
             statistics: Mutex::default(),
             write_locks: Mutex::default(),
             changed_rows: Mutex::default(),
+            may_lock_later: AtomicBool::new(false),
             runs: AtomicU64::new(0),
             nested_writers: Mutex::default(),
             spill: OnceLock::new(),

@@ -264,10 +264,16 @@ impl ExecutionContext {
         }
     }
 
-    /// Notes a key that an autocommit statement writes or refers to, for
+    /// The statement may run a routine or take an advisory lock, either of which can need
     /// [`Self::lock_earlier_writes`].
+    pub fn expect_later_locks(&self) {
+        self.statement.may_lock_later.store(true, Relaxed);
+    }
+
+    /// Notes a key that such a statement writes or refers to in autocommit.
     pub(crate) fn note_unlocked(&self, key: &Bytes, mode: LockMode) {
-        if !self.locking.is_read_committed || self.locking.locks_writes {
+        let is_optimistic = self.locking.is_read_committed && !self.locking.locks_writes;
+        if !is_optimistic || !self.statement.may_lock_later.load(Relaxed) {
             return;
         }
         let rows = self.statement.changed_rows.lock().len();

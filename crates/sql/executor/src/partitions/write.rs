@@ -252,6 +252,7 @@ impl<'r> Writer<'r> {
         // The plan has chosen its mode of writing without the rules that only this leaf has.
         if leaf.triggers.is_some() || leaf.rules.conditions().any(Expr::can_wait) {
             run.freeze()?;
+            run.expect_later_locks();
         }
         leaf.is_row_by_row = self.is_row_by_row
             || leaf

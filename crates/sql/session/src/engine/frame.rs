@@ -223,6 +223,9 @@ impl Frame {
         for number in &properties.implied_reads {
             self.run.transaction.locks.note_read(*number);
         }
+        if properties.may_lock_later {
+            self.run.expect_later_locks();
+        }
         match properties.shown {
             Shown::Nothing => Ok(self.env.clone()),
             shown => Box::pin(shown.load(plan, self)).await,

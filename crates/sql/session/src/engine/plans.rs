@@ -3,12 +3,14 @@
 //! | module | purpose |
 //! |---|---|
 //! | `cache` | the plans of a statement, and their validity |
+//! | `later_locks` | whether a statement can ask for a lock after a write |
 //! | `presumed` | binds a text statement once, without a snapshot |
 //! | `literals`, `templates` | lets texts that differ in their literals share plans |
 //! | `shared`, `eviction` | keeps templates for all sessions, within bounds |
 
 mod cache;
 mod eviction;
+mod later_locks;
 mod literals;
 mod presumed;
 mod shared;
@@ -116,6 +118,8 @@ pub(super) struct Properties {
     pub(super) may_have_effects: bool,
     /// Whether it calls no routine, and no volatile or waiting function but `nextval`.
     pub(super) is_foreseeable: bool,
+    /// Whether a routine or an advisory lock can follow one of its writes.
+    pub(super) may_lock_later: bool,
     /// Whether it calls a procedure that may end transactions.
     pub(super) may_commit: bool,
     /// About the memory of one of its plans.
@@ -183,7 +187,7 @@ impl<'a> Plannable<'a> {
 }
 
 impl Properties {
-    fn of(plan: &logical::Plan, command: Command, context: &Context) -> Self {
+    fn of(plan: &logical::Plan, command: Command, catalog: &Catalog, context: &Context) -> Self {
         let is_permanent = |table: &Table| Some(table.schema) != context.temporary_schema;
         let (mut writes, mut permanent_write) = (false, None);
         plan.visit(&mut |operator| match operator {
@@ -235,6 +239,7 @@ impl Properties {
             implied_reads,
             may_have_effects,
             is_foreseeable,
+            may_lock_later: writes && later_locks::are_possible(plan, catalog),
             may_commit,
             bytes,
         }
@@ -256,7 +261,7 @@ impl Bound {
         }
         inline_functions(&mut query, binder, catalog)?;
         let mut columns = query.columns.clone();
-        let mut properties = Properties::of(&query.plan, body.command(), binder.context);
+        let mut properties = Properties::of(&query.plan, body.command(), catalog, binder.context);
         let mut has_inlined = false;
         for object in binder.uses.iter().filter_map(|oid| catalog.object(*oid)) {
             let is_inlined = object.as_routine().is_some();

@@ -298,6 +298,41 @@ async fn a_session_lock_follows_many_writes_and_handled_ones() {
 }
 
 #[tokio::test]
+async fn a_session_lock_follows_the_writes_of_any_statement_that_reaches_it() {
+    let mut sessions = Sessions::read_committed().await;
+    let tables = "a: CREATE FUNCTION locks() RETURNS trigger LANGUAGE plpgsql \
+            AS 'BEGIN PERFORM pg_advisory_lock(1); RETURN NULL; END'
+        a: CREATE TABLE top (id int PRIMARY KEY); INSERT INTO top VALUES (1)
+        a: CREATE TABLE middle (id int PRIMARY KEY REFERENCES top ON DELETE CASCADE)
+        a: CREATE TABLE low (id int REFERENCES middle ON DELETE SET NULL)
+        a: INSERT INTO middle VALUES (1); INSERT INTO low VALUES (1)
+        a: CREATE TRIGGER g AFTER INSERT OR UPDATE ON low FOR EACH ROW EXECUTE FUNCTION locks()
+        a: CREATE TABLE tree (id int PRIMARY KEY) PARTITION BY RANGE (id)
+        a: CREATE TABLE leaf PARTITION OF tree DEFAULT
+        a: CREATE TRIGGER g AFTER INSERT ON leaf FOR EACH ROW EXECUTE FUNCTION locks()";
+    sessions.run(tables).await;
+    let with = "WITH w AS (INSERT INTO t VALUES (5) RETURNING id)";
+    for own in [
+        format!("{with} SELECT pg_advisory_lock(1) FROM w"),
+        format!("{with} INSERT INTO low SELECT NULL FROM w"),
+        format!("{with} DELETE FROM top WHERE id < (TABLE w)"),
+        "INSERT INTO tree VALUES (5)".to_owned(),
+    ] {
+        let script = format!(
+            "
+            b: BEGIN; INSERT INTO t VALUES (5); INSERT INTO leaf VALUES (5); SELECT pg_advisory_unlock(1) => t
+            a: {own} => waits
+            b: SELECT pg_try_advisory_xact_lock(1) => t
+            b: ROLLBACK
+            a resumes
+            a: SELECT pg_advisory_unlock(1) => t
+            a: DELETE FROM t WHERE id = 5"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn a_session_lock_follows_no_key_that_was_undone() {
     let script = "
         b: SELECT pg_advisory_lock(1)

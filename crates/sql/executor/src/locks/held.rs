@@ -12,7 +12,7 @@ mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -102,6 +102,8 @@ pub struct HeldLocks {
     expiring: futures::lock::Mutex<()>,
     /// The mark from which the running statement [offers](Self::begin_offer) its locks.
     offered_from: AtomicUsize,
+    /// The mark before the first request that this statement has made while it ran, if any.
+    requested_from: AtomicUsize,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
     pub(crate) stamp: crate::stamps::OwnStamp,
@@ -237,6 +239,7 @@ impl HeldLocks {
             state: Mutex::default(),
             expiring: futures::lock::Mutex::new(()),
             offered_from: AtomicUsize::new(offer::NO_OFFER),
+            requested_from: AtomicUsize::new(offer::NO_OFFER),
             transaction_id: OnceLock::new(),
             stamp: crate::stamps::OwnStamp::default(),
             used_sequences: Mutex::default(),
@@ -262,6 +265,16 @@ impl HeldLocks {
     pub(crate) fn has_for(&self, wanted: &Lock, tenure: Tenure) -> bool {
         let state = self.state.lock();
         state.held.get(wanted).is_some_and(|hold| hold.serves(tenure)) || state.has_packed(wanted, tenure)
+    }
+
+    /// Whether it had locked a key in any mode before the running statement.
+    pub(crate) fn had_key(&self, key: &Bytes) -> bool {
+        let (state, mark) = (self.state.lock(), self.requested_from.load(Relaxed));
+        let is_earlier = |hold: &Hold| !state.spare.contains(&hold.number) && hold.number < mark;
+        let mut locks = LockMode::ALL
+            .into_iter()
+            .map(|mode| super::lock_on(key.clone(), mode));
+        locks.any(|lock| state.held.get(&lock).is_some_and(is_earlier) || state.unconfirmed.contains(&lock))
     }
 
     /// Leaves the locks that a statement still has to ask for.

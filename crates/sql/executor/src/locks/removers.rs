@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::future::try_join;
-use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::likeliest_key;
 use meridian_sql_types::{Context, Oid, SqlResult};
@@ -101,6 +101,8 @@ impl ExecutionContext {
         let obstacles = self.definition_obstacles(relations, env);
         if !obstacles.is_empty() {
             self.note_obstacles(obstacles);
+            // PostgreSQL would have waited for the relations before it took these locks.
+            self.transaction.held.offer_requested();
         }
     }
 
@@ -119,7 +121,8 @@ impl ExecutionContext {
                 .filter(|it| !catalog.is_temporary_schema(it.schema()));
             if let Some(id) = shared.and_then(|relation| relation.lock_id()) {
                 obstacles.push(Obstacle::definition(oid, table_lock(id, mode)));
-                if catalog.table(oid).is_some_and(Table::is_partitioned) {
+                let parent = catalog.table(oid).filter(|table| table.is_partitioned());
+                if parent.is_some_and(|parent| !self.precedes_new_partitions(parent, catalog)) {
                     let turn = lock_on(keys::row_turn(oid, NEW_PARTITIONS), LockMode::ForKeyShare);
                     obstacles.push(Obstacle::definition(oid, turn));
                 }
@@ -128,20 +131,29 @@ impl ExecutionContext {
         obstacles
     }
 
+    /// Whether an earlier statement has locked a partitioned table, or has passed it on its way to
+    /// a partition. PostgreSQL's PARTITION OF would then be waiting for this transaction.
+    fn precedes_new_partitions(&self, parent: &Table, catalog: &Catalog) -> bool {
+        let held = &self.transaction.held;
+        let is_locked = |table: &Table| held.had_key(&keys::table_version(table.storage));
+        is_locked(parent)
+            || catalog.ancestors(parent).any(is_locked)
+                && catalog.descendants(parent).into_iter().any(is_locked)
+    }
+
     /// Comes before COPY asks for these locks: rows that are streamed cannot run again once one of
-    /// them has missed a new partition. An earlier writer of the table does not wait, since
-    /// PostgreSQL's PARTITION OF would be waiting for it.
+    /// them has missed a new partition.
     pub(super) async fn await_new_partitions(
         &self,
         table: &Table,
         locks: &[Lock],
         env: &Env,
     ) -> SqlResult<()> {
-        let (mut locks, waiting) = (locks.to_vec(), Waiting::of(&env.context));
-        self.transaction.held.retain_uncovered(&mut locks, waiting.tenure);
-        if !locks.contains(&table_lock(table.storage, LockMode::RowExclusive)) {
+        if self.precedes_new_partitions(table, &env.catalog) {
             return Ok(());
         }
+        let (mut locks, waiting) = (locks.to_vec(), Waiting::of(&env.context));
+        self.transaction.held.retain_uncovered(&mut locks, waiting.tenure);
         let obstacles = self.definition_obstacles([(table.oid, LockMode::RowExclusive)], env);
         self.await_before(obstacles, true, locks, Vec::new(), waiting, env)
             .await

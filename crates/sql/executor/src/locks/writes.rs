@@ -447,6 +447,7 @@ impl ExecutionContext {
         env: &Env,
     ) -> Vec<SpeculativeRow> {
         let noted = &mut *self.statement.write_locks.lock();
+        self.transaction.held.note_request();
         let asked = std::mem::replace(&mut noted.asked, noted.locks.len());
         let mut earlier = noted.locks.get(asked..).unwrap_or_default().to_vec();
         retain_shared(&mut earlier, |storage| self.is_shared_table(storage, env));

@@ -94,6 +94,19 @@ impl HeldLocks {
         }
     }
 
+    /// Comes before a request that a statement makes while it runs.
+    pub(crate) fn note_request(&self) {
+        if self.requested_from.load(Relaxed) == NO_OFFER {
+            self.requested_from.store(self.mark(), Relaxed);
+        }
+    }
+
+    /// Offers the locks of [such requests](Self::note_request), if it has made any.
+    pub(crate) fn offer_requested(&self) {
+        self.offered_from
+            .fetch_min(self.requested_from.load(Relaxed), Relaxed);
+    }
+
     /// Offers the packed locks that a [restarted](Self::restart_statement) statement has kept.
     pub fn offer_kept(&self) {
         let state = self.state.lock();
@@ -105,6 +118,7 @@ impl HeldLocks {
     /// Comes between two runs, because a statement that has ended must keep its locks.
     pub fn end_offer(&self) {
         self.offered_from.store(NO_OFFER, Relaxed);
+        self.requested_from.store(NO_OFFER, Relaxed);
     }
 
     /// What the next request of a statement with this snapshot offers, if anything.

@@ -272,3 +272,49 @@ async fn explain_and_copy_to_wait_for_a_new_column() {
         read_committed(&script).await;
     }
 }
+
+/// The same for a row that fits no partition. With the far owner, `b` has not awaited its lock.
+#[tokio::test]
+async fn the_row_of_an_earlier_user_awaits_no_new_partition() {
+    let below = "CREATE TABLE s.p21 PARTITION OF s.p2 FOR VALUES IN (1)";
+    let caught = "DO 'BEGIN INSERT INTO s.p VALUES (5); EXCEPTION WHEN check_violation THEN RAISE division_by_zero; END'";
+    let (write, misfit) = ("INSERT INTO s.p VALUES (1)", "INSERT INTO s.p VALUES (5)");
+    let (write_below, misfit_below) = ("INSERT INTO s.p VALUES (2, 0)", "INSERT INTO s.p VALUES (2, 1)");
+    for mut sessions in [Sessions::read_committed().await, Sessions::with_far_owner().await] {
+        let leaf = "CREATE TABLE s.p20 PARTITION OF s.p2 FOR VALUES IN (0)";
+        sessions.run(&format!("{SETUP}; {leaf}")).await;
+        for (earlier, change, statement, code) in [
+            (write, ADD_5, misfit, "23514"),
+            (write, ADD_5, caught, "22012"),
+            ("LOCK s.p IN ROW SHARE MODE", ADD_5, misfit, "23514"),
+            (write_below, below, misfit_below, "23514"),
+        ] {
+            let script = format!(
+                "
+                b: BEGIN; {earlier}
+                a: BEGIN; {change}; LOCK s.p => waits
+                b: {statement} => error {code}
+                b: ROLLBACK
+                a resumes
+                a: ROLLBACK"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+/// Its locking clause has asked for the table, but PostgreSQL would not have granted that.
+#[tokio::test]
+async fn a_row_waits_for_its_new_partition_after_a_lock_of_its_own_statement() {
+    let insert = "INSERT INTO s.p SELECT 5 FROM s.r FOR UPDATE";
+    wait_for_changes(&[(ADD_5, insert, "23514")]).await;
+    let script = format!(
+        "{SETUP}
+        a: BEGIN; {ADD_5}
+        b: BEGIN; {insert} => waits
+        a: ALTER TABLE s.p ADD more int; UPDATE s.r SET n = 9; COMMIT
+        b resumes
+        b: COMMIT; SELECT count(*) FROM s.p5 => 2"
+    );
+    read_committed(&script).await;
+}

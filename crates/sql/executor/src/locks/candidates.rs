@@ -31,9 +31,7 @@ const MAX_BYTES: usize = 64 << 20;
 /// What a reader that can recheck rows tells of their query, which has no effects.
 #[derive(Clone, Copy)]
 pub struct Deferral {
-    /// How many rows it takes at once.
-    pub first: usize,
-    /// How many partners a row has. If there are any, the top of the plan only drops them.
+    /// How many partners each row of the plan has at its end.
     pub partners: usize,
     /// Whether it needs the results, because a LIMIT lets rows move up.
     pub keeps_results: bool,
@@ -209,6 +207,11 @@ impl Candidates {
         self.is_deferred
     }
 
+    /// Whether the later rows are missing, because they did not fit.
+    pub fn is_cut(&self) -> bool {
+        self.is_cut
+    }
+
     /// Whether no table has NOWAIT or SKIP LOCKED.
     pub fn always_waits(&self) -> bool {
         self.locks.iter().all(|lock| lock.wait == LockWait::Wait)
@@ -315,48 +318,33 @@ impl Candidates {
 
 impl ExecutionContext {
     /// Computes all rows of a query, and their keys if it ends with a locking clause. Without a
-    /// deferral, it locks them all.
+    /// deferral, it locks them all. With one, the rows are void if the keys are
+    /// [cut](Candidates::is_cut).
     pub async fn open_candidates(
         &self,
         plan: &Plan,
         deferral: Option<Deferral>,
         env: Arc<Env>,
     ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
-        let clause = clause_of(plan);
-        let deferral = match deferral.zip(clause) {
-            Some((deferral, clause)) if self.defers(clause, deferral.first, &env).await? => Some(deferral),
-            _ => None,
-        };
         let is_deferred = deferral.is_some();
-        *self.candidates.lock() = clause
+        *self.candidates.lock() = clause_of(plan)
             .map(|(input, locks)| Box::new(Candidates::new(input, locks, is_deferred, self.memory.hold())));
         self.note_demand(plan, Demand::All);
-        let with_partners = match (plan, deferral) {
-            (Plan::Project(input, _), Some(deferral)) if deferral.partners > 0 => &**input,
-            _ => plan,
-        };
-        let rows = self.rows(with_partners, env.clone()).map_ok(move |mut batch| {
+        let rows = self.rows(plan, env.clone()).map_ok(move |mut batch| {
             if let Some((noted, deferral)) = self.candidates.lock().as_mut().zip(deferral) {
                 noted.keep(&mut batch, deferral);
             }
             batch
         });
         let rows = self.buffered(rows.boxed(), &env).await?;
-        let candidates = self.candidates.lock().take();
-        if is_deferred && candidates.as_ref().is_some_and(|noted| noted.is_cut) {
-            drop((rows, candidates));
-            return Box::pin(self.nested().open_candidates(plan, None, env)).await;
-        }
-        Ok((rows, candidates))
+        Ok((rows, self.candidates.lock().take()))
     }
 
-    /// Whether a locking clause leaves its locks to a reader that takes so many rows at once.
-    async fn defers(
-        &self,
-        (input, locks): (&Plan, &[RowLock]),
-        first: usize,
-        env: &Arc<Env>,
-    ) -> SqlResult<bool> {
+    /// Whether a query can leave its locks to a reader that takes so many rows at once.
+    pub async fn can_defer(&self, plan: &Plan, first: usize, env: &Arc<Env>) -> SqlResult<bool> {
+        let Some((input, locks)) = clause_of(plan) else {
+            return Ok(false);
+        };
         // Only READ COMMITTED can move to the snapshot of a recheck, which must find a row that has
         // a new primary key. SKIP LOCKED needs none.
         let follows_rows = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn);

@@ -39,6 +39,15 @@ async fn check(client: &Client, query: &str, expected: &str, bounds: RangeInclus
 }
 
 #[tokio::test]
+async fn a_locking_join_reads_nothing_for_a_recheck_that_it_never_makes() {
+    let (_server, client) = open().await;
+    let query =
+        "SELECT a.id, CASE WHEN false THEN b.name END IS NULL FROM t a LEFT JOIN t b ON b.id = a.tenant + 20
+        WHERE a.id <= 2 ORDER BY a.id FOR UPDATE OF a";
+    check(&client, query, "1|t 2|t", 2..=2).await;
+}
+
+#[tokio::test]
 async fn a_pushed_filter_is_evaluated_only_until_the_reader_has_its_rows() {
     let (_server, client) = open().await;
     let first = "SELECT id FROM t WHERE tenant = 1";

@@ -29,12 +29,13 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
-use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
+use meridian_sql_types::{SqlError, SqlResult};
 
 pub(super) use self::deferrable::Deferrable;
 use self::origin::Origin;
@@ -98,10 +99,18 @@ impl LockedRows {
         let query = planned.properties.deferrable.as_ref();
         // The rows of a bulk load are in no snapshot.
         let query = query.filter(|query| !(query.reads_again() && workspace.has_loads()));
-        let deferral = query.zip(first).map(|(query, first)| query.deferral(first));
         let env = frame.enter(planned).await?;
-        let opening = frame.run.open_candidates(&planned.plan, deferral, env.clone());
-        let (rows, candidates) = opening.await?;
+        let (rows, candidates) = match query.zip(first) {
+            Some((query, first)) if frame.run.can_defer(&planned.plan, first, &env).await? => {
+                Box::pin(open_deferred(frame, &planned.plan, query, &env)).await?
+            }
+            _ => {
+                frame
+                    .run
+                    .open_candidates(&planned.plan, None, env.clone())
+                    .await?
+            }
+        };
         let locked = candidates.map(Arc::<Candidates>::from).map(|candidates| {
             let query = query.filter(|_| candidates.is_deferred());
             let is_limited = query.is_some_and(|query| query.is_limited());
@@ -186,6 +195,51 @@ impl LockedRows {
             _held: Some(claim.held),
         })
     }
+}
+
+/// Computes the rows of a query without locking them. If they or their partners are not to be had
+/// that way, its ordinary plan locks them all.
+async fn open_deferred(
+    frame: &Frame,
+    ordinary: &Arc<Plan>,
+    query: &Deferrable,
+    env: &Arc<Env>,
+) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
+    let deferral = query.deferral();
+    let opening = async {
+        let plan = match query.with_partners() {
+            Some(query) => frame.optimize(query)?.0,
+            None => ordinary.clone(),
+        };
+        frame
+            .run
+            .open_candidates(&plan, Some(deferral), env.clone())
+            .await
+    };
+    match opening.await {
+        Ok((rows, Some(candidates))) if !candidates.is_cut() => return Ok((rows, Some(candidates))),
+        Ok(_) => {}
+        // A partner is computed for every row, also if a CASE spares the query that.
+        Err(error) if deferral.partners > 0 && may_be_avoidable(&error) => {
+            tracing::debug!(
+                code = error.code,
+                "a query locks all its rows, because it fails with partners"
+            );
+        }
+        Err(error) => return Err(error),
+    }
+    frame
+        .run
+        .nested()
+        .open_candidates(ordinary, None, env.clone())
+        .await
+}
+
+/// Whether a plan that computes less may not have this error. The others are about the session, the
+/// transaction or the server.
+fn may_be_avoidable(error: &SqlError) -> bool {
+    let others = ["08", "25", "40", "57", "58", "XX"];
+    !has_ended_wait(error) && !others.iter().any(|class| error.code.starts_with(class))
 }
 
 /// One attempt of a fetch.

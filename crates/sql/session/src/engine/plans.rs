@@ -292,7 +292,7 @@ impl Bound {
             });
         }
         if properties.locks && matches!(to, Destination::Client | Destination::RoutineCursor) {
-            properties.deferrable = Deferrable::of(&mut query).map(Arc::new);
+            properties.deferrable = Deferrable::of(&query).map(Arc::new);
             properties.bytes *= 1 + properties.deferrable.as_deref().map_or(0, Deferrable::copies);
         }
         Ok(Self {
@@ -370,9 +370,6 @@ impl Frame {
             && !properties.writes
         {
             plan.return_undecoded(&columns);
-        }
-        if let Some(deferrable) = &properties.deferrable {
-            plan = deferrable.without_partners(plan);
         }
         Ok(StatementPlan {
             plan: Arc::new(plan),

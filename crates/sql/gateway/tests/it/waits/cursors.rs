@@ -807,6 +807,59 @@ async fn a_locking_join_computes_a_column_only_where_it_is_needed() {
 }
 
 #[tokio::test]
+async fn a_join_whose_partners_fail_locks_its_rows_first() {
+    let mut sessions = Sessions::read_committed().await;
+    let ratios = "SELECT id, 6 / (id - 1) AS ratio FROM child";
+    let setup = format!("a: {CHILDREN}; CREATE VIEW hiding WITH (security_barrier) AS {ratios}");
+    sessions.run(&setup).await;
+    for join in [
+        format!("LEFT JOIN ({ratios}) c"),
+        format!("JOIN ({ratios} ORDER BY parent) c"),
+        format!("JOIN ({ratios} UNION ALL SELECT 0, 0) c"),
+        "JOIN ratios c".into(),
+        "JOIN hiding c".into(),
+    ] {
+        let rows = |value: &str| {
+            format!(
+                "WITH ratios AS ({ratios}) SELECT n, {value} FROM t {join} USING (id) ORDER BY id FOR UPDATE OF t"
+            )
+        };
+        let (spared, needed) = (rows("CASE WHEN false THEN ratio END"), rows("ratio"));
+        let script = format!(
+            "
+            a: {spared} => 10|NULL 20|NULL 30|NULL 40|NULL
+            a: BEGIN; DECLARE k CURSOR FOR {spared}; FETCH k => 10|NULL
+            c: {FREE}
+            a: FETCH ALL k => 20|NULL 30|NULL 40|NULL
+            a: DECLARE l CURSOR FOR {needed}; FETCH l => error 22012
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn an_unused_outer_join_gives_no_partners() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(&format!("a: {CHILDREN}")).await;
+    let failing = "(SELECT id FROM child WHERE 1 / (parent - 3) < 9) c";
+    for rows in [
+        format!("t LEFT JOIN {failing}"),
+        format!("{failing} RIGHT JOIN t"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR SELECT t.id FROM {rows} ON c.id = t.id WHERE n > 0 \
+                ORDER BY t.id LIMIT 2 FOR UPDATE OF t
+            b: UPDATE t SET n = id - 1
+            a: FETCH ALL k => 2 3
+            a: COMMIT; UPDATE t SET n = 10 * id"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn a_recheck_of_a_self_join_keeps_the_unlocked_side() {
     read_committed(
         "

@@ -2,7 +2,8 @@
 //!
 //! A recheck is PostgreSQL's EvalPlanQual. It has one row for each input of the query's joins: the
 //! newest version for a locked table, and otherwise the candidate's *partners*, which the query
-//! returns as hidden columns. NULLs stand for a row that an outer join has not found.
+//! returns as hidden columns. NULLs stand for a row that an outer join has not found. Only a query
+//! that does defer its locks is planned with partners, so they cost other statements nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,6 @@ use meridian_sql_ir::function::Implementation;
 use meridian_sql_ir::logical::{
     ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, visit_deep,
 };
-use meridian_sql_ir::plan;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, Type};
 
@@ -22,8 +22,9 @@ use meridian_sql_types::{Datum, Oid, Type};
 pub(in crate::engine) struct Deferrable {
     /// `None`: it [skips](can_skip_changes) the rows that have changed.
     pub(super) recheck: Option<Recheck>,
-    /// If it has a LIMIT: the query without locks. Its rows end with their partners and their keys.
-    unlocked: Option<Query>,
+    /// The query, if it has partners or a LIMIT. Its rows end with the partners.
+    query: Option<Query>,
+    is_limited: bool,
 }
 
 /// What a query returns for one candidate.
@@ -47,54 +48,54 @@ pub(super) struct LockedScan {
 }
 
 impl Deferrable {
-    /// Also appends the partners to the columns of the query.
-    pub(in crate::engine) fn of(query: &mut Query) -> Option<Self> {
-        let Plan::Lock(input, _) = below_results(&mut query.plan) else {
+    pub(in crate::engine) fn of(query: &Query) -> Option<Self> {
+        let mut clause = &query.plan;
+        while let Plan::Project(input, _) | Plan::With(_, input) = clause {
+            clause = input;
+        }
+        let Plan::Lock(input, _) = clause else {
             return None;
         };
         let is_limited = matches!(&**input, Plan::Limit(_, limit) if limit.count.is_some());
         let recheck = Recheck::of(query);
-        match &recheck {
-            Some(recheck) => query.columns.extend_from_slice(&recheck.partners),
-            None if can_skip_changes(&query.plan) => {}
+        let partners: &[QueryColumn] = match &recheck {
+            Some(recheck) => &recheck.partners,
+            None if can_skip_changes(&query.plan) => &[],
             None => return None,
-        }
+        };
+        let query = (is_limited || !partners.is_empty()).then(|| Query {
+            plan: query.plan.clone(),
+            columns: [&query.columns[..], partners].concat(),
+        });
         Some(Self {
             recheck,
-            unlocked: is_limited.then(|| without_locks(query.clone())),
+            query,
+            is_limited,
         })
     }
 
     /// How many copies of the query it keeps.
     pub(in crate::engine) fn copies(&self) -> usize {
-        usize::from(self.recheck.is_some()) + usize::from(self.is_limited())
+        usize::from(self.recheck.is_some()) + usize::from(self.query.is_some())
     }
 
-    /// Drops the partners from the rows of the query's plan.
-    pub(in crate::engine) fn without_partners(&self, plan: plan::Plan) -> plan::Plan {
-        let Some(recheck) = self
-            .recheck
-            .as_ref()
-            .filter(|recheck| !recheck.partners.is_empty())
-        else {
-            return plan;
-        };
-        let columns = recheck.query.columns.iter().enumerate();
-        let results = columns.map(|(position, column)| Expr::column(position, column.ty));
-        plan::Plan::Project(Box::new(plan), results.collect())
-    }
-
-    /// For a reader that takes so many rows at once.
-    pub(super) fn deferral(&self, first: usize) -> Deferral {
+    pub(super) fn deferral(&self) -> Deferral {
         Deferral {
-            first,
             partners: self.recheck.as_ref().map_or(0, |recheck| recheck.partners.len()),
-            keeps_results: self.is_limited(),
+            keeps_results: self.is_limited,
         }
     }
 
+    /// The query for the candidates, if they have partners.
+    pub(super) fn with_partners(&self) -> Option<Query> {
+        self.query
+            .as_ref()
+            .filter(|_| self.deferral().partners > 0)
+            .cloned()
+    }
+
     pub(super) fn is_limited(&self) -> bool {
-        self.unlocked.is_some()
+        self.is_limited
     }
 
     /// Whether a fetch may read tables in the snapshot of the query's beginning, other than to
@@ -105,7 +106,7 @@ impl Deferrable {
 
     /// The query for [further candidates](meridian_sql_executor::Candidates::extended).
     pub(super) fn with_limit(&self, count: usize) -> Option<Query> {
-        let mut query = self.unlocked.clone()?;
+        let mut query = without_locks(self.query.clone()?);
         if let Plan::Limit(_, limit) = below_results(&mut query.plan) {
             limit.count = Some(row_count(count));
         }
@@ -179,6 +180,11 @@ impl Inputs {
         });
     }
 
+    fn is_unused(&self, plan: &Plan) -> bool {
+        let is_needed = |id: &ColumnId| self.used.contains_key(id) || self.keys.contains(id);
+        !plan.columns().iter().any(is_needed)
+    }
+
     /// Replaces each input by a [`Plan::Input`], and removes sorts and unused columns.
     /// `is_nullable`: an outer join may have no row of the plan. `None`: one row of each input does
     /// not determine the result.
@@ -187,7 +193,7 @@ impl Inputs {
         let is_locked = !columns.is_disjoint(&self.keys);
         // The conditions of a LATERAL subquery may no longer hold either.
         let may_change = is_locked || !plan.free_columns().is_empty();
-        // A computed partner could fail in a row for which a CASE does not need it.
+        // A computed partner could fail where a CASE does not need it, and so prevent deferral.
         let is_rechecked = may_change || !is_nullable && computes(plan);
         with_stack(|| match plan {
             Plan::Sort(input, _) if may_change => {
@@ -218,6 +224,19 @@ impl Inputs {
                 self.cut(body, is_nullable)
             }
             Plan::Barrier(input) if may_change => self.cut(input, is_nullable),
+            // An outer join has a row whatever its condition, and the optimizer may remove it.
+            Plan::Join(join)
+                if is_rechecked && join.kind == JoinKind::Left && self.is_unused(&join.right) =>
+            {
+                *plan = join.left.take();
+                self.cut(plan, is_nullable)
+            }
+            Plan::Join(join)
+                if is_rechecked && join.kind == JoinKind::Right && self.is_unused(&join.left) =>
+            {
+                *plan = join.right.take();
+                self.cut(plan, is_nullable)
+            }
             Plan::Join(join) if is_rechecked && join.kind != JoinKind::Full => {
                 join.condition
                     .iter()

@@ -127,7 +127,9 @@ impl Candidates {
 
     /// These candidates, followed by the others among the rows of the same query with a higher
     /// LIMIT. Each of those rows has its result, its partners and its keys. A position does not
-    /// identify a row, since the order of the query need not be total.
+    /// identify a row, since the order of the query need not be total. The result is as long as
+    /// `rows`: if ties have replaced known rows, as many of the first others are left out, because
+    /// they may be the ones that an OFFSET has skipped before.
     pub fn extended(&self, rows: Vec<Row>, mut held: Held) -> SqlResult<Self> {
         let identity = |key: &[Datum], partners: &[Datum]| {
             let mut bytes = Vec::new();
@@ -139,19 +141,21 @@ impl Candidates {
             *known.entry(identity(key, self.partners(number))).or_default() += 1;
         }
         let key_width: usize = self.locks.iter().map(|lock| lock.key.len()).sum();
-        let (mut keys, mut partners) = (self.keys.clone(), self.partners.clone());
-        let mut results = self.results.clone();
+        let mut others = Vec::new();
         for mut row in rows {
             let key = row.split_off(row.len().saturating_sub(key_width));
             let joined = row.split_off(row.len().saturating_sub(self.partners(0).len()));
             match known.get_mut(&identity(&key, &joined)) {
                 Some(count) if *count > 0 => *count -= 1,
-                _ => {
-                    keys.push(key);
-                    partners.extend((!joined.is_empty()).then_some(joined));
-                    results.push(row);
-                }
+                _ => others.push((key, joined, row)),
             }
+        }
+        let (mut keys, mut partners) = (self.keys.clone(), self.partners.clone());
+        let mut results = self.results.clone();
+        for (key, joined, row) in others.into_iter().skip(known.into_values().sum()) {
+            keys.push(key);
+            partners.extend((!joined.is_empty()).then_some(joined));
+            results.push(row);
         }
         for part in [&keys, &partners, &results] {
             held.add_rows(part)?;

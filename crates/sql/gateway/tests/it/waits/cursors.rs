@@ -744,6 +744,63 @@ async fn a_limit_takes_each_row_of_a_join_once() {
 }
 
 #[tokio::test]
+async fn a_limit_locks_first_if_a_refill_could_have_other_partners_or_fail() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(&format!("a: {CHILDREN}")).await;
+    for join in [
+        "JOIN (SELECT parent, string_agg(id::text, '') AS x FROM child GROUP BY 1) c ON parent = id",
+        "JOIN (SELECT id, row_number() OVER () AS x FROM child) c USING (id)",
+        "JOIN (SELECT DISTINCT ON (parent) parent, id AS x FROM child) c ON parent = id",
+        "JOIN LATERAL (SELECT c.id AS x FROM child c WHERE parent = t.id LIMIT 1) c ON true",
+        "JOIN child c (x) ON x = (SELECT id FROM child WHERE parent = t.id LIMIT 1)",
+        "LEFT JOIN (SELECT id, id + 1 AS x FROM child) c USING (id)",
+        "JOIN computed USING (id)",
+    ] {
+        let with = match join.contains("computed") {
+            true => "WITH computed AS (SELECT id, id + 1 AS x FROM child)",
+            false => "",
+        };
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR {with} SELECT n, x IS NULL FROM t {join} \
+                ORDER BY t.id LIMIT 2 FOR UPDATE OF t
+            c: {FREE} => 3 4
+            a: FETCH ALL k => 10|f 20|f
+            a: COMMIT"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_refill_does_not_fail_on_a_row_beyond_the_limit() {
+    read_committed(
+        "
+        a: INSERT INTO t SELECT i, i - 20 FROM generate_series(5, 200) i; ANALYZE t
+        a: BEGIN; DECLARE k CURSOR FOR SELECT 120 / n FROM t ORDER BY id LIMIT 2 FOR UPDATE
+        b: DELETE FROM t WHERE id IN (1, 3)
+        a: FETCH ALL k => 6 3",
+    )
+    .await;
+}
+
+/// The index serves the low limit and a sort the higher one, and they order the ties differently.
+#[tokio::test]
+async fn a_refill_returns_no_row_that_the_offset_has_skipped() {
+    read_committed(
+        "
+        a: CREATE TABLE pairs (id int PRIMARY KEY, pair int, x int, y int); CREATE INDEX ON pairs (pair, x)
+        a: INSERT INTO pairs SELECT i, (i + 1) / 2, -i, i FROM generate_series(1, 300) i; ANALYZE pairs
+        a: BEGIN; DECLARE k CURSOR FOR SELECT pair FROM pairs WHERE y % 1000 > 0 \
+            ORDER BY pair OFFSET 1 LIMIT 2 FOR UPDATE
+        a: FETCH k => 1
+        b: DELETE FROM pairs WHERE pair = 2
+        a: FETCH ALL k => 3",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_queue_with_a_limit_takes_one_job_at_a_time() {
     let script = format!(
         "

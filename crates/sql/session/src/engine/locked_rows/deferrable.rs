@@ -11,7 +11,7 @@ use std::sync::Arc;
 use meridian_sql_executor::Deferral;
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::function::Implementation;
+use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::logical::{
     ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, visit_deep,
 };
@@ -63,6 +63,9 @@ impl Deferrable {
             None if can_skip_changes(&query.plan) => &[],
             None => return None,
         };
+        if is_limited && !can_join_again(&query.plan, partners) {
+            return None;
+        }
         let query = (is_limited || !partners.is_empty()).then(|| Query {
             plan: query.plan.clone(),
             columns: [&query.columns[..], partners].concat(),
@@ -326,6 +329,46 @@ fn without_locks(mut query: Query) -> Query {
 fn can_refill(limit: &Limit, locks: &[RowLock]) -> bool {
     limit.with_ties.is_none()
         && (limit.offset.is_none() || locks.iter().all(|lock| lock.wait != LockWait::Skip))
+}
+
+/// Whether the joins of a query, if it has any, give the same rows and partners with a higher
+/// LIMIT. A refill recognizes a candidate by these. It cannot fall back to locking first either, so
+/// no partner may be computed, which could fail.
+fn can_join_again(plan: &Plan, partners: &[QueryColumn]) -> bool {
+    let is_given = |value: &Expr| matches!(value.kind, Kind::Var(_) | Kind::Const(_) | Kind::Param(_));
+    let mut carried: ColumnSet = partners.iter().map(|column| column.id).collect();
+    let (mut has_join, mut limits, mut is_certain) = (false, 0, true);
+    plan.visit(&mut |operator| match operator {
+        Plan::Scan(..) | Plan::Cte(..) | Plan::Filter(..) | Plan::Sort(..) => {}
+        Plan::Barrier(_) | Plan::Lock(..) => {}
+        Plan::Join(_) => has_join = true,
+        Plan::Limit(..) => limits += 1,
+        Plan::With(cte, _) => carried.extend(&cte.query.columns),
+        Plan::Project(_, columns) => {
+            for (id, value) in columns.iter().rev() {
+                if carried.contains(id) {
+                    is_certain &= is_given(value);
+                    carried.extend(value.as_var());
+                }
+            }
+        }
+        Plan::Values(rows, _) => is_certain &= rows.iter().flatten().all(is_given),
+        Plan::Functions(calls, _) | Plan::ProjectSet(_, calls) => {
+            is_certain &= calls
+                .iter()
+                .all(|rows| rows.call.own_volatility() == Volatility::Immutable);
+        }
+        // Their results may depend on the order of their input, or are in no snapshot.
+        Plan::Aggregate(_)
+        | Plan::Window(..)
+        | Plan::Distinct(..)
+        | Plan::Set(_)
+        | Plan::Recursive(_)
+        | Plan::System(..)
+        | Plan::Input(_)
+        | Plan::Modify(_) => is_certain = false,
+    });
+    !has_join || is_certain && limits == 1
 }
 
 /// Whether a later statement can run parts of a query again, with the same results and no effects.

@@ -10,7 +10,7 @@ use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
 use super::origin::Origin;
-use super::{Changed, Claim};
+use super::{Changed, Claim, may_be_avoidable};
 
 /// The least number of candidates that a further run asks for.
 const MIN_FURTHER: usize = 32;
@@ -76,7 +76,8 @@ impl Refill {
                 rows.extend((first + taken.len()..count).map(|place| (place, None)));
                 break;
             }
-            (candidates, next) = (self.extend(&candidates, claim, origin).await?, end);
+            let missing = wanted - taken.len();
+            (candidates, next) = (self.extend(&candidates, missing, claim, origin).await?, end);
         }
         let mut state = self.0.lock();
         state.taken.truncate(first);
@@ -87,11 +88,20 @@ impl Refill {
     async fn extend(
         &self,
         known: &Candidates,
+        missing: usize,
         claim: &Claim<'_>,
         origin: &Origin,
     ) -> SqlResult<Arc<Candidates>> {
-        let (frame, count) = (claim.frame, 2 * known.keys().len() + MIN_FURTHER);
-        let rows = origin.first_rows(frame, claim.workspace, count).await?;
+        let (frame, mut count) = (claim.frame, 2 * known.keys().len() + MIN_FURTHER);
+        let rows = match origin.first_rows(frame, claim.workspace, count).await {
+            // The cause may be a row that the LIMIT never reaches.
+            Err(error) if may_be_avoidable(&error) => {
+                tracing::debug!(code = error.code, "a LIMIT is refilled without spare rows");
+                count = known.keys().len() + missing;
+                origin.first_rows(frame, claim.workspace, count).await?
+            }
+            rows => rows?,
+        };
         let is_complete = rows.len() < count;
         let candidates = Arc::new(known.extended(rows, frame.run.memory.hold())?);
         let mut state = self.0.lock();

@@ -801,6 +801,17 @@ async fn a_refill_returns_no_row_that_the_offset_has_skipped() {
 }
 
 #[tokio::test]
+async fn the_limit_of_a_cursor_may_read_a_with_query() {
+    read_committed(
+        "
+        a: BEGIN; DECLARE k CURSOR FOR WITH wanted AS MATERIALIZED (SELECT 2) \
+            SELECT id FROM t ORDER BY id LIMIT (TABLE wanted) FOR UPDATE
+        a: FETCH ALL k => 1 2",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_queue_with_a_limit_takes_one_job_at_a_time() {
     let script = format!(
         "

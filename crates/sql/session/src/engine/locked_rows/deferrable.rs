@@ -13,7 +13,8 @@ use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::logical::{
-    ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, visit_deep,
+    ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, has_subquery,
+    visit_deep,
 };
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, Type};
@@ -325,9 +326,11 @@ fn without_locks(mut query: Query) -> Query {
 }
 
 /// Whether the rows after a limit are all that can take the place of skipped ones. Under SKIP
-/// LOCKED, an OFFSET counts only free rows.
+/// LOCKED, an OFFSET counts only free rows. The count must be known before the query runs, and a
+/// subquery may need its WITH queries.
 fn can_refill(limit: &Limit, locks: &[RowLock]) -> bool {
     limit.with_ties.is_none()
+        && !limit.count.as_ref().is_some_and(has_subquery)
         && (limit.offset.is_none() || locks.iter().all(|lock| lock.wait != LockWait::Skip))
 }
 

@@ -147,9 +147,9 @@ async fn a_layer_of_rows_for_update_conflicts_with_a_key_share_or_a_reference() 
     let share = "SELECT FROM many WHERE id = 10099 FOR KEY SHARE";
     let delete = "DELETE FROM many WHERE id = 10099;";
     for (change, meanwhile, expected) in [
-        ("", share, "error 40001"),
-        (delete, share, "error 40001"),
-        (delete, "INSERT INTO part VALUES (10099)", "error 23503"),
+        ("", share, "40001"),
+        (delete, share, "40001"),
+        (delete, "INSERT INTO part VALUES (10099)", "23503"),
     ] {
         let first = format!(
             "CREATE TABLE many (id int PRIMARY KEY); INSERT INTO many SELECT generate_series(1, 10100);
@@ -158,8 +158,14 @@ async fn a_layer_of_rows_for_update_conflicts_with_a_key_share_or_a_reference() 
              {change} SELECT count(*) FROM child"
         );
         let meanwhile = format!("{meanwhile}; INSERT INTO child VALUES (1)");
-        let answer = lose_locks(&mut Sessions::by_default().await, &first, &meanwhile, OTHER).await;
-        assert_eq!(answer, expected, "{change} | {meanwhile}");
+        let mut sessions = Sessions::by_default().await;
+        commit_meanwhile(&mut sessions, &first, &meanwhile).await;
+        let refused = error(sessions.client("a"), &format!("{OTHER}; COMMIT")).await;
+        // A periodic confirmation may find the loss before the commit finds the conflict (R23a).
+        assert!(
+            refused.code().code() == expected || refused.message().ends_with("has lost a lock"),
+            "{change} | {meanwhile}: {refused}"
+        );
     }
 }
 

@@ -1,7 +1,8 @@
 //! Finds the statements in which a routine or an advisory lock can follow a write.
 //!
-//! Only these have to remember their keys in autocommit. The executor adds what it binds while it
-//! runs: the rules of partitions and of the tables that cascades reach.
+//! Only these have to remember their keys in autocommit. The rules of partitions, and the
+//! expressions of the tables that cascades reach, are bound while the statement runs. So they count
+//! only from when it reaches that partition, or first calls a routine or takes such a lock.
 
 use std::collections::BTreeSet;
 

@@ -14,15 +14,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_executor::{
-    PendingSequences, SchemaLock, Tenure, Waiting, lock_on, locked_sequence, sequence_lock, table_lock,
-    wait_event,
+    PendingSequences, SchemaLock, Tenure, Waiting, has_firm_locks, lock_on, locked_sequence, sequence_lock,
+    table_lock, wait_event,
 };
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
-use meridian_types::{Key, KeyRange, Lock, LockMode};
+use meridian_types::{Grant, Key, KeyRange, Lock, LockMode};
 
 use self::objects::Change;
 use self::roles::RoleLocks;
@@ -382,8 +382,24 @@ impl TransactionState {
         if self.changes_schema() {
             Box::pin(self.await_folds(&locks, waiting)).await?;
         }
-        let taken = self.scope.held.take(locks, Vec::new(), waiting).await;
+        let taken = self.take_for_commit(locks, Vec::new(), waiting, context).await;
         taken.map(drop).map_err(|error| self.failed_wait(error, context))
+    }
+
+    /// Waits for locks that are not in the application's order. If the session has chosen
+    /// PostgreSQL's locks, it gives them up rather than cause a deadlock that PostgreSQL lacks.
+    pub(super) async fn take_for_commit(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        context: &Context,
+    ) -> SqlResult<Option<Grant>> {
+        let held = &self.scope.held;
+        match has_firm_locks(context) {
+            true => Box::pin(held.take_in_halves(locks, watched, waiting, false)).await,
+            false => held.take(locks, watched, waiting).await,
+        }
     }
 
     /// Waits for the folds that a schema change with these locks needs. They belong to committed

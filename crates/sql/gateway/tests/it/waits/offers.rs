@@ -1,6 +1,6 @@
 //! A statement that may lock out of PostgreSQL's order gives its locks up rather than deadlock.
 
-use super::script::{Sessions, eventually, read_committed};
+use super::script::{Sessions, WAITS_APART, eventually, read_committed};
 
 /// These tables lie in another range than `t`, unless there is only one.
 const TABLES: &str = "a: CREATE TABLE item (id int PRIMARY KEY); INSERT INTO item VALUES (1), (2)
@@ -310,6 +310,57 @@ async fn a_refused_commit_gives_up_a_row_while_it_waits_for_a_table() {
         if !is_postgres() {
             read_committed(&script).await;
         }
+    }
+}
+
+/// After its conflict, the statement waits for each row alone, and then for both. The timeout makes
+/// it hold the first meanwhile, as it would in another range.
+#[tokio::test]
+async fn a_large_loser_gives_up_one_row_while_it_waits_for_another() {
+    // There the statement keeps the first row.
+    if is_postgres() {
+        return;
+    }
+    let [first, second] = [7, 9].map(|id| format!("SELECT FROM many WHERE id = {id} FOR UPDATE"));
+    let script = format!(
+        "
+        a: CREATE TABLE many (id int PRIMARY KEY, n int); SET lock_timeout = '1h'
+        a: INSERT INTO many SELECT generate_series(1, 10100), 0
+        c: BEGIN; UPDATE many SET n = 5 WHERE id = 9
+        a: UPDATE many SET n = n + 1 => waits
+        b: BEGIN; {second} => waits
+        c: COMMIT
+        b resumes
+        a waits for b
+        c: BEGIN; {first}
+        b: COMMIT
+        a waits for c
+        b: BEGIN; {second}
+        c: COMMIT
+        a waits for b"
+    );
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(&script).await;
+    // The later waiter is told of a cycle.
+    tokio::time::sleep(WAITS_APART).await;
+    let end = format!("b: {first}; COMMIT\na resumes\na: SELECT sum(n) FROM many => 10105");
+    sessions.run(&end).await;
+}
+
+/// At this level only the commit locks the tables. PostgreSQL would not have reached the second.
+#[tokio::test]
+async fn a_schema_change_gives_up_one_table_while_its_commit_waits_for_another() {
+    for (first, second) in [("item", "t"), ("t", "item")] {
+        let script = format!(
+            "{TABLES}
+            b: BEGIN; LOCK {first} IN ROW EXCLUSIVE MODE
+            a: BEGIN ISOLATION LEVEL REPEATABLE READ
+            a: ALTER TABLE {first} ADD more int; ALTER TABLE {second} ADD more int; COMMIT => waits
+            b: LOCK {second} IN ROW EXCLUSIVE MODE; COMMIT
+            a resumes
+            b: SELECT count(item.more), count(t.more) FROM item, t => 0|0"
+        );
+        read_committed(&script).await;
     }
 }
 

@@ -127,7 +127,7 @@ impl Contender {
         self.locks.clone_from(&locks);
         let _shown = context.backend.show_wait(wait_event(&locks));
         let (watched, waiting) = (watched(&locks), Waiting::for_commit(context, Tenure::Firm));
-        let grant = open.scope.held.take(locks, watched, waiting).await?;
+        let grant = open.take_for_commit(locks, watched, waiting, context).await?;
         Ok(grant.map(|grant| grant.newest.0))
     }
 

@@ -102,3 +102,27 @@ async fn sql_knows_the_statements_and_portals_of_the_protocol() {
     let refused = raw.query("EXECUTE numbers").await;
     assert!(refused[0].contains("does not exist"), "{refused:?}");
 }
+
+/// From its second time on, the statement is an instance of a template.
+#[tokio::test]
+async fn a_locking_join_that_is_read_in_parts_has_its_own_literals() {
+    let server = Server::open().await;
+    let mut raw = Raw::connect(&server).await;
+    raw.query("SET meridian.read_committed = on").await;
+    raw.query("CREATE TABLE t (id int PRIMARY KEY, n int)").await;
+    raw.query("INSERT INTO t SELECT i, 10 * i FROM generate_series(1, 9) i")
+        .await;
+    for low in 1..=5 {
+        let query = format!(
+            "SELECT b.n FROM t a JOIN t b USING (id) WHERE id > {low} \
+            AND id IN (SELECT id FROM t WHERE id < 9) ORDER BY id FOR UPDATE OF a"
+        );
+        raw.query("BEGIN").await;
+        frontend::parse("", &query, [], &mut raw.out).unwrap();
+        raw.bind("", "");
+        frontend::execute("", 1, &mut raw.out).unwrap();
+        frontend::sync(&mut raw.out);
+        assert_eq!(raw.answers().await, [(10 * (low + 1)).to_string()]);
+        assert_eq!(raw.query("COMMIT").await, ["COMMIT"]);
+    }
+}

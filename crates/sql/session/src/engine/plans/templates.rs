@@ -22,6 +22,7 @@ use super::literals::Normalized;
 use super::{Bound, Destination, Plannable, StatementPlan};
 use crate::engine::client::search_path_of;
 use crate::engine::describe::result_columns;
+use crate::engine::locked_rows::Deferrable;
 
 /// Plans are compared by a recursion that does not grow its stack. Views make short texts deep.
 const MAX_OPERATORS: usize = 200;
@@ -71,6 +72,10 @@ impl Template {
                 return Ok(None);
             }
             hoisted = hoist_parameters(&mut bound.query.plan);
+            // Its copies of the query must have the new parameters too.
+            if bound.properties.deferrable.is_some() {
+                bound.properties.deferrable = Deferrable::of(&bound.query).map(Arc::new);
+            }
         }
         if has_time(&bound.query.plan, &hoisted)
             || result_columns(bound.columns.clone()) != result_columns(own.columns.clone())

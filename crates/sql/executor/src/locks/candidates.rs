@@ -340,8 +340,10 @@ impl ExecutionContext {
             }
             batch
         });
-        let rows = self.buffered(rows.boxed(), &env).await?;
-        Ok((rows, self.candidates.lock().take()))
+        let rows = self.buffered(rows.boxed(), &env).await;
+        // After an error, the caller may need their memory for another plan.
+        let candidates = self.candidates.lock().take();
+        Ok((rows?, candidates))
     }
 
     /// Whether a query can leave its locks to a reader that takes so many rows at once.

@@ -30,7 +30,6 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
 use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::memory::Held;
@@ -102,7 +101,7 @@ impl LockedRows {
         let env = frame.enter(planned).await?;
         let (rows, candidates) = match query.zip(first) {
             Some((query, first)) if frame.run.can_defer(&planned.plan, first, &env).await? => {
-                Box::pin(open_deferred(frame, &planned.plan, query, &env)).await?
+                Box::pin(open_deferred(frame, planned, query, &env)).await?
             }
             _ => {
                 frame
@@ -201,15 +200,15 @@ impl LockedRows {
 /// that way, its ordinary plan locks them all.
 async fn open_deferred(
     frame: &Frame,
-    ordinary: &Arc<Plan>,
+    planned: &StatementPlan,
     query: &Deferrable,
     env: &Arc<Env>,
 ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
     let deferral = query.deferral();
     let opening = async {
         let plan = match query.with_partners() {
-            Some(query) => frame.optimize(query)?.0,
-            None => ordinary.clone(),
+            Some(query) => planned.with_partners(frame, query)?,
+            None => planned.plan.clone(),
         };
         frame
             .run
@@ -231,7 +230,7 @@ async fn open_deferred(
     frame
         .run
         .nested()
-        .open_candidates(ordinary, None, env.clone())
+        .open_candidates(&planned.plan, None, env.clone())
         .await
 }
 

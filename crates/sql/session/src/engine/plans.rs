@@ -33,6 +33,7 @@ use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 pub(crate) use self::cache::CachedPlans;
+use self::cache::PartnerPlan;
 pub(super) use self::cache::{PlanCache, Validity, Variants, kept_plan, last_plan, note_plan};
 pub(super) use self::shared::SharedTemplates;
 use super::cursor::CursorPlan;
@@ -87,6 +88,8 @@ pub(super) struct StatementPlan {
     pub(super) range: OnceLock<Option<RangeQuery>>,
     /// For an INSERT, the keys of the sequence epochs to prefetch.
     pub(super) epochs: OnceLock<Vec<Bytes>>,
+    /// Set when it first defers the locks of a join.
+    with_partners: OnceLock<Box<PartnerPlan>>,
     /// `None`: it is not in a cache.
     validity: Option<Validity>,
 }
@@ -376,6 +379,7 @@ impl Frame {
             point: OnceLock::new(),
             range: OnceLock::new(),
             epochs: OnceLock::new(),
+            with_partners: OnceLock::new(),
             validity: None,
             parameters,
             columns,

@@ -78,9 +78,11 @@ impl Deferrable {
         })
     }
 
-    /// How many copies of the query it keeps.
+    /// How many copies of the query it keeps, and the plan with partners.
     pub(in crate::engine) fn copies(&self) -> usize {
-        usize::from(self.recheck.is_some()) + usize::from(self.query.is_some())
+        usize::from(self.recheck.is_some())
+            + usize::from(self.query.is_some())
+            + usize::from(self.with_partners().is_some())
     }
 
     pub(super) fn deferral(&self) -> Deferral {
@@ -91,11 +93,8 @@ impl Deferrable {
     }
 
     /// The query for the candidates, if they have partners.
-    pub(super) fn with_partners(&self) -> Option<Query> {
-        self.query
-            .as_ref()
-            .filter(|_| self.deferral().partners > 0)
-            .cloned()
+    pub(super) fn with_partners(&self) -> Option<&Query> {
+        self.query.as_ref().filter(|_| self.deferral().partners > 0)
     }
 
     pub(super) fn is_limited(&self) -> bool {

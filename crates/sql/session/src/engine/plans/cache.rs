@@ -3,6 +3,9 @@
 use std::sync::{Arc, Weak};
 
 use meridian_sql_ir::catalog::{Basis, Catalog};
+use meridian_sql_ir::logical::Query;
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_optimizer::Assumptions;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::Prepared;
@@ -81,6 +84,35 @@ impl StatementPlan {
     pub(super) fn serves(&self, frame: &Frame) -> bool {
         self.is_current(frame) && self.parameters.hold(&frame.env)
     }
+
+    /// The plan of `query`, which is its own with partners. It keeps the first one, because some
+    /// drivers send a row limit with every execution.
+    pub(in crate::engine) fn with_partners(&self, frame: &Frame, query: &Query) -> SqlResult<Arc<Plan>> {
+        if let Some(known) = self.with_partners.get()
+            && known.basis.holds(&frame.env.catalog)
+            && known.parameters.hold(&frame.env)
+        {
+            return Ok(known.plan.clone());
+        }
+        let (optimized, basis) = Basis::of_call(&frame.env.catalog, || frame.optimize(query.clone()));
+        let (plan, parameters) = optimized?;
+        self.with_partners.get_or_init(|| {
+            Box::new(PartnerPlan {
+                plan: plan.clone(),
+                parameters,
+                basis,
+            })
+        });
+        Ok(plan)
+    }
+}
+
+/// The plan of a locking join that also returns its partners.
+pub(super) struct PartnerPlan {
+    plan: Arc<Plan>,
+    parameters: Assumptions,
+    /// It may have joins that the ordinary plan lacks.
+    basis: Basis,
 }
 
 /// The plans of one statement for different kinds of values, the one last added or found first.

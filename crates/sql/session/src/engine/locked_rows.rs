@@ -320,8 +320,7 @@ impl Claim<'_> {
                 continue;
             }
             let is_deleted = own.clone().any(|at| now[at].is_none() && before[at].is_some());
-            let moved =
-                |at: usize| Some((keys[at].clone(), now[at].clone()?)).filter(|_| keys[at] != old[at]);
+            let moved = |at: usize| (keys[at] != old[at]).then_some((keys[at].clone(), now[at].clone()?));
             let moved: Vec<_> = own.map(moved).collect();
             let key = match is_deleted {
                 true => None,

@@ -193,11 +193,12 @@ impl Processor {
                     state.last_error = Some(error);
                     continue;
                 }
-                Verdict::Aborted => {
+                Verdict::Aborted if Instant::now() < deadlines.last_attempt => {
                     state.mark_aborted();
                     continue;
                 }
-                Verdict::GivenUp => {
+                // A late attempt across ranges would be aborted at once, again and again.
+                Verdict::Aborted | Verdict::GivenUp => {
                     state.mark_aborted();
                     at_least
                 }

@@ -250,7 +250,7 @@ async fn a_statement_gives_way_only_sixteen_times() {
         );
         sessions.run(&script).await;
     }
-    let end = format!("b: {LOCK_PART} => error 40P01\na resumes\na: COMMIT; {SUM} => 42");
+    let end = format!("a waits for b\nb: {LOCK_PART} => error 40P01\na resumes\na: COMMIT; {SUM} => 42");
     sessions.run(&end).await;
 }
 

@@ -211,7 +211,8 @@ impl Sessions {
                 expected,
                 "{line}\nin{script}"
             );
-            if expected == "waits" && script.contains("error 40") {
+            let has_begun_wait = expected == "waits" || action[1..].starts_with(" waits for ");
+            if has_begun_wait && script.contains("error 40") {
                 sleep(WAITS_APART).await;
             }
         }

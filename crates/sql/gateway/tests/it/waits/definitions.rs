@@ -5,7 +5,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::SinkExt;
 
-use super::script::{Sessions, connect, read_committed, until_done_or_waiting};
+use super::script::{Sessions, connect, eventually, read_committed, until_done_or_waiting};
 
 const SETUP: &str = "c: CREATE SCHEMA s; \
     CREATE TABLE s.r (id int PRIMARY KEY, n int NOT NULL CHECK (n > 0), u int, v varchar(2)); \
@@ -289,9 +289,12 @@ async fn the_row_of_an_earlier_user_awaits_no_new_partition() {
             ("LOCK s.p IN ROW SHARE MODE", ADD_5, misfit, "23514"),
             (write_below, below, misfit_below, "23514"),
         ] {
+            sessions.run(&format!("b: BEGIN; {earlier}")).await;
+            // The request of `a` could overtake a lock that is not awaited.
+            let has_arrived = "SELECT count(*) > 0 FROM pg_locks WHERE relation = 's.p'::regclass";
+            eventually(sessions.client("c"), has_arrived, "t").await;
             let script = format!(
                 "
-                b: BEGIN; {earlier}
                 a: BEGIN; {change}; LOCK s.p => waits
                 b: {statement} => error {code}
                 b: ROLLBACK

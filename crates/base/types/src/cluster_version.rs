@@ -73,8 +73,11 @@ impl ClusterVersion {
     /// SQL nodes challenge the liveness leases that rest, and ask the workers of subscriptions when
     /// they have last heard their publishers.
     pub const RESTING_LEASES: Self = Self(22);
+    /// SQL nodes know the claims of replication slots, and the other formats of release 0.1.47,
+    /// which docs/storage.md lists.
+    pub const CLAIMED_SLOTS: Self = Self(23);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::RESTING_LEASES;
+    pub const SUPPORTED: Self = Self::CLAIMED_SLOTS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -94,6 +94,12 @@ pub enum Feature {
     Vectors,
     /// Liveness leases that are not renewed, and keepalives of publishers that are not stored.
     RestingLeases,
+    /// The session that uses a replication slot holds a claim instead of a lock.
+    ClaimedSlots,
+    /// A row that moves to another partition leaves a trace for those who wait for it.
+    MovedRows,
+    /// The writers of a large object lock its pages.
+    PageLocks,
 }
 
 impl Feature {
@@ -138,6 +144,7 @@ impl Feature {
             | Self::NewerSql
             | Self::Vectors => ClusterVersion::FURTHER_OBJECTS,
             Self::RestingLeases => ClusterVersion::RESTING_LEASES,
+            Self::ClaimedSlots | Self::MovedRows | Self::PageLocks => ClusterVersion::CLAIMED_SLOTS,
         }
     }
 

@@ -9,6 +9,9 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Once;
+
+use rustix::io::Errno;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -25,7 +28,8 @@ pub struct Space {
 impl Space {
     /// Measures the file system of a directory. `None` if it does not tell its size.
     pub fn of(dir: &Path) -> Option<Self> {
-        let stat = rustix::fs::statvfs(dir).ok().filter(|stat| stat.f_blocks > 0)?;
+        let stat = rustix::fs::statvfs(dir).inspect_err(|error| warn_once(dir, *error));
+        let stat = stat.ok().filter(|stat| stat.f_blocks > 0)?;
         Some(Self {
             size: stat.f_blocks.saturating_mul(stat.f_frsize),
             free: stat.f_bavail.saturating_mul(stat.f_frsize),
@@ -83,6 +87,20 @@ impl Space {
             return present;
         }
         wanted
+    }
+}
+
+/// Space is measured several times a second, so only the first failure is logged. A directory is
+/// missing only before its service creates it, and after its removal.
+fn warn_once(dir: &Path, error: Errno) {
+    static WARNED: Once = Once::new();
+    if error != Errno::NOENT {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                dir = %dir.display(), %error,
+                "cannot measure the free space, so writes are not refused before this disk is full"
+            );
+        });
     }
 }
 

@@ -113,7 +113,8 @@ async fn wait_for_identity(options: &PrepareOptions) -> Result<(Identity, Beginn
     let listener = listener.map_err(Error::listen(&address))?;
     let answer = async {
         loop {
-            if listener.accept().await.is_err() {
+            if let Err(error) = listener.accept().await {
+                tracing::warn!(%error, "cannot tell another pod that this volume is empty");
                 tokio::time::sleep(PAUSE).await;
             }
         }

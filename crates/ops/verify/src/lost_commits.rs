@@ -63,6 +63,11 @@ impl Alarms {
             calls.push(compare(&self.network, node, sent.clone(), ANSWER_TIMEOUT));
         }
         let answers = join_all(calls).await;
+        for (node, answer) in nodes.iter().zip(&answers) {
+            if let Err(error) = answer {
+                tracing::debug!(%node, %error, "a journal node has not told its alarms");
+            }
+        }
         if answers.iter().all(Result::is_err) {
             return Err(KvError::unavailable(
                 "no journal node answers: start them, and try again",

@@ -88,8 +88,11 @@ impl TablesCheck {
             return Vec::new();
         }
         let keys: Vec<Bytes> = seen.iter().map(|(key, _)| key.clone()).collect();
-        let Ok(Answer::Got(got)) = storage::read(&self.env, node, at, Read::Get(GetKeys { keys })).await
-        else {
+        let answer = storage::read(&self.env, node, at, Read::Get(GetKeys { keys })).await;
+        let answer = answer.inspect_err(|error| {
+            tracing::warn!(%node, %error, "cannot tell whether a node has the keys of a violation");
+        });
+        let Ok(Answer::Got(got)) = answer else {
             return Vec::new();
         };
         let same = seen

@@ -95,7 +95,11 @@ impl Monitor {
             }
             let question = question.clone();
             calls.push(async move {
-                if peers.ask(&peer, question).await.is_err() && (self.clock)() - began >= SILENCE_MICROS {
+                let Err(error) = peers.ask(&peer, question).await else {
+                    return;
+                };
+                tracing::debug!(peer = %peer.name, %error, "a SQL node has missed an announcement");
+                if (self.clock)() - began >= SILENCE_MICROS {
                     silent.lock().insert(peer.name, began + PAUSE_MICROS);
                 }
             });

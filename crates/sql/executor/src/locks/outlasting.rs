@@ -53,8 +53,12 @@ impl Outlasting {
             wait: LockWait::Briefly,
             is_firm: false,
         };
-        if !request.locks.is_empty() && locker.lock(request).await.is_ok() {
-            self.shown.clone_from(awaited);
+        if request.locks.is_empty() {
+            return;
+        }
+        match locker.lock(request).await {
+            Ok(_) => self.shown.clone_from(awaited),
+            Err(error) => tracing::debug!(%error, "cannot show a wait for transactions in pg_locks"),
         }
     }
 }

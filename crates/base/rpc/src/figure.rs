@@ -5,6 +5,12 @@
 // Every node
 pub const DISK_RESERVE_BYTES: &str = "disk_reserve_bytes";
 pub const DISK_ROOM_BYTES: &str = "disk_room_bytes";
+/// Followed by a peer.
+pub const LINK_LOST: &str = "link_lost:";
+/// Followed by a peer, a comma and the relay.
+pub const LINK_RELAYED: &str = "link_relayed:";
+/// Followed by a peer.
+pub const LINK_SLOW: &str = "link_slow:";
 pub const NODE_SLOW: &str = "node_slow";
 
 // Adjudicator

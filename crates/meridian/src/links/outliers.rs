@@ -235,7 +235,8 @@ impl Outliers {
         let slow = self.links.iter().filter(|(_, link)| {
             link.verdict.is_slow() && link.is_measured() && link.stands_out_at_peer() != Some(false)
         });
-        slow.map(|(peer, _)| format!("link_slow:{peer}")).collect()
+        slow.map(|(peer, _)| format!("{}{peer}", figure::LINK_SLOW))
+            .collect()
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use meridian_rpc::figure::{LINK_LOST, LINK_RELAYED};
 use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::NodeName;
 use tokio::time::Instant;
@@ -163,8 +164,8 @@ impl Peers {
     /// The links that do not work, as the names of figures for `kv-cli doctor`.
     pub(super) fn faults(&self) -> impl Iterator<Item = String> {
         self.probed.iter().filter_map(|(node, peer)| match &peer.route {
-            Route::Via(relay) => Some(format!("link_relayed:{node},{relay}")),
-            Route::Direct | Route::Closed => peer.answering.is_none().then(|| format!("link_lost:{node}")),
+            Route::Via(relay) => Some(format!("{LINK_RELAYED}{node},{relay}")),
+            Route::Direct | Route::Closed => peer.answering.is_none().then(|| format!("{LINK_LOST}{node}")),
         })
     }
 

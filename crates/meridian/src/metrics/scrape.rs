@@ -230,10 +230,19 @@ fn record_links(service: &ServiceStatus) {
     if service.figures.contains_key(figure::NODE_SLOW) {
         is_slow.set(1.0);
     }
-    let figures = service.figures.keys();
-    for (fault, nodes) in figures.filter_map(|figure| figure.strip_prefix("link_")?.split_once(':')) {
-        let peer = nodes.split_once(',').map_or(nodes, |(peer, _relay)| peer);
-        set(&names::LINK_FAULT, &[peer, fault], 1);
+    for (prefix, fault) in [
+        (figure::LINK_LOST, "lost"),
+        (figure::LINK_RELAYED, "relayed"),
+        (figure::LINK_SLOW, "slow"),
+    ] {
+        for nodes in service
+            .figures
+            .keys()
+            .filter_map(|name| name.strip_prefix(prefix))
+        {
+            let peer = nodes.split_once(',').map_or(nodes, |(peer, _relay)| peer);
+            set(&names::LINK_FAULT, &[peer, fault], 1);
+        }
     }
 }
 

@@ -46,7 +46,7 @@ mod view;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_sql_binder::Binder;
 use meridian_sql_executor::ExecutionContext;
@@ -59,6 +59,7 @@ use meridian_sql_types::interrupt;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 pub use self::database::{Template, new_database, require_createdb};
 pub use self::definitions::follow_renames;

@@ -8,7 +8,6 @@ mod partitions;
 mod parts;
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use meridian_sql_executor::{NEW_PARTITIONS, SchemaLock};
 use meridian_sql_ir::LockMode::{
@@ -141,8 +140,7 @@ impl Ddl<'_> {
 
     /// Remembers a relation for [`Self::note_causes`].
     pub(crate) fn reach(&self, relation: Oid, mode: LockMode) {
-        let mut reached = self.reached.lock().unwrap_or_else(PoisonError::into_inner);
-        reached.insert((relation, mode));
+        self.reached.lock().insert((relation, mode));
     }
 
     /// Notes the relations whose open changes may remove the cause of an error. The modes stop no
@@ -156,11 +154,7 @@ impl Ddl<'_> {
             Share => (oid, LockMode::RowShare),
             _ => (oid, ShareUpdateExclusive),
         });
-        let reached = self
-            .reached
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let reached = self.reached.lock().clone();
         self.run.note_definitions(named.chain(reached), self.frame.env());
     }
 

@@ -19,7 +19,7 @@ fn reported<'a>(node: &'a NodeStatus, prefix: &str) -> BTreeSet<&'a str> {
 
 /// The peers that the node calls through a relay, each with that relay.
 pub(crate) fn relayed(node: &NodeStatus) -> impl Iterator<Item = (&str, &str)> {
-    reported(node, "link_relayed:")
+    reported(node, figure::LINK_RELAYED)
         .into_iter()
         .filter_map(|link| link.split_once(','))
 }
@@ -29,7 +29,10 @@ pub(crate) fn relayed(node: &NodeStatus) -> impl Iterator<Item = (&str, &str)> {
 pub(crate) fn lost<'a>(nodes: &[NodeStatus], node: &'a NodeStatus) -> Vec<&'a str> {
     let runs =
         |name: &&str| answering(nodes).any(|peer| peer.node == *name && peer.uptime_s >= PROBED_AFTER_S);
-    reported(node, "link_lost:").into_iter().filter(runs).collect()
+    reported(node, figure::LINK_LOST)
+        .into_iter()
+        .filter(runs)
+        .collect()
 }
 
 /// Whether the node has found that it is an outlier.
@@ -43,7 +46,7 @@ pub(crate) fn slow_links(nodes: &[NodeStatus]) -> BTreeSet<[&str; 2]> {
     for node in answering(nodes) {
         let name = node.node.as_str();
         links.extend(
-            reported(node, "link_slow:")
+            reported(node, figure::LINK_SLOW)
                 .into_iter()
                 .map(|peer| [name.min(peer), name.max(peer)]),
         );

@@ -30,6 +30,14 @@ const WRITE: &str = "DELETE FROM t WHERE id % 7 = 0; UPDATE t SET a = a + 200 WH
     INSERT INTO t VALUES (500, 0, 0); UPDATE t SET c = 'new'";
 
 pub fn sorting_engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
+    sorting_engine_at(store, move || minute)
+}
+
+/// [`sorting_engine`] with a clock that advances.
+pub fn sorting_engine_at(
+    store: impl Store + 'static,
+    minute: impl Fn() -> i64 + Send + Sync + 'static,
+) -> Arc<Engine> {
     let options = Options {
         temp_space: Some(TempSpace::in_memory(1 << 20)),
         transactions: Thresholds {
@@ -39,7 +47,7 @@ pub fn sorting_engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
         },
         ..Options::default()
     };
-    Engine::new(Arc::new(store), Arc::new(move || minute * 60_000_000), options)
+    Engine::new(Arc::new(store), Arc::new(move || minute() * 60_000_000), options)
 }
 
 /// Holds each chunk before or after its check, and so before its commit.

@@ -1,7 +1,7 @@
 //! CREATE DATABASE … TEMPLATE.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -16,7 +16,7 @@ use tokio_postgres::error::SqlState;
 
 use super::LongFold;
 use crate::builds::run;
-use crate::builds::sorted::sorting_engine;
+use crate::builds::sorted::{sorting_engine, sorting_engine_at};
 use crate::server::{Server, code, rows};
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn a_copy_has_the_large_commits_that_are_not_folded_yet() {
     assert!(found.iter().map(|row| row[0].as_int().unwrap()).eq(1..=100));
 }
 
-/// The store of a node that dies after it has begun so many transactions that may write.
+/// The store of a node whose statement stops for ever after so many transactions that may write.
 struct Dying(ClientStore, AtomicUsize, Arc<Notify>);
 
 impl Store for Dying {
@@ -124,10 +124,15 @@ async fn the_copy_of_a_dead_node_is_never_seen_and_is_deleted() {
     rows(&client, "CREATE TABLE t AS SELECT generate_series(1, 300) id").await;
     let store = || ClientStore::new(server.store());
     let has_died = Arc::new(Notify::new());
-    let engine = sorting_engine(Dying(store(), AtomicUsize::new(6), has_died.clone()), 0);
+    let minute = Arc::new(AtomicI64::new(0));
+    let engine = sorting_engine_at(Dying(store(), AtomicUsize::new(6), has_died.clone()), {
+        let minute = minute.clone();
+        move || minute.load(Relaxed)
+    });
     let mut session = engine.session("me", &[]).unwrap();
+    let mut copying = Box::pin(run(&mut session, "CREATE DATABASE copy TEMPLATE meridian"));
     tokio::select! {
-        result = run(&mut session, "CREATE DATABASE copy TEMPLATE meridian") => panic!("{result:?}"),
+        result = &mut copying => panic!("{result:?}"),
         () = has_died.notified() => {}
     }
     let copied = async || {
@@ -144,7 +149,12 @@ async fn the_copy_of_a_dead_node_is_never_seen_and_is_deleted() {
     );
     sorting_engine(store(), 9).collect_garbage().await.unwrap();
     assert!((1..300).contains(&copied().await));
-    sorting_engine(store(), 11).collect_garbage().await.unwrap();
+    // The lease of its node keeps a copy that commits nothing.
+    minute.store(9, Relaxed);
+    Engines::new(engine.clone()).renew_liveness().await.unwrap();
+    sorting_engine(store(), 18).collect_garbage().await.unwrap();
+    assert!((1..300).contains(&copied().await));
+    sorting_engine(store(), 20).collect_garbage().await.unwrap();
     assert_eq!(copied().await, 0);
     rows(&client, "CREATE DATABASE copy TEMPLATE meridian").await;
 }

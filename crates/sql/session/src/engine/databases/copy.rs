@@ -1,8 +1,8 @@
 //! CREATE DATABASE … TEMPLATE: copies the keys of a database as one snapshot has them.
 //!
 //! ```text
-//! first commit   takes a number, and marks it as an unfinished copy
-//! each chunk     writes keys under that number, and renews the mark
+//! first commit   takes a number, and marks it as an unfinished copy, with a claim of the node
+//! each chunk     writes keys under that number, and the mark
 //! last commit    writes the record of the database, and deletes the mark
 //! ```
 //!
@@ -19,6 +19,7 @@ use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{self, Catalog, Database, keys};
 use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
 use meridian_sql_ir::store::{
     Attempts, Begin, KeyValue, Scan, Store, Transaction, first_keys, pace, read_key, read_range,
 };
@@ -86,26 +87,34 @@ struct Copy {
     chunk: Vec<KeyValue>,
     chunk_bytes: usize,
     is_published: bool,
+    _claim: Claim,
 }
 
 impl Copy {
     async fn begin(first: Arc<Engine>, new: &Database) -> SqlResult<Self> {
         let mut attempts = Attempts::at_most(ATTEMPTS);
-        let number = loop {
+        let term_micros = first.options.transactions.lease_micros();
+        let (number, claim) = loop {
             let txn = first.store.begin(attempts.begin).await?;
             let number = new.take_number(&*txn).await?;
-            txn.put(keys::unfinished_copy(number), expiry(&first)).await?;
+            let claim = first
+                .liveness
+                .claim_since(Feature::ClaimedCopies, &*txn, term_micros);
+            txn.put(keys::unfinished_copy(number), claim.stamp.encode())
+                .await?;
             match txn.commit().await {
                 Err(error) if attempts.retry_after(&error) => {}
-                result => break result.map(|()| number)?,
+                result => break result.map(|()| (number, claim))?,
             }
         };
+        let mark = OldRecord::new(&first.store, keys::unfinished_copy(number));
         Ok(Self {
             first,
             number,
             chunk: Vec::new(),
             chunk_bytes: 0,
             is_published: false,
+            _claim: claim.or_renewing(mark),
         })
     }
 
@@ -190,8 +199,6 @@ impl Copy {
         let mut attempts = Attempts::at_most(ATTEMPTS);
         loop {
             let txn = self.transaction(attempts.begin).await?;
-            txn.put(keys::unfinished_copy(self.number), expiry(&self.first))
-                .await?;
             for (key, value) in &self.chunk {
                 txn.put(key.clone(), value.clone()).await?;
             }
@@ -230,11 +237,16 @@ impl Copy {
         }
     }
 
-    /// A transaction that commits only while the copy has its mark.
+    /// A transaction that commits only while the copy has its mark. It writes the mark, so that
+    /// whoever gives the copy up at the same time has a conflict, and leaves no key behind.
     async fn transaction(&self, begin: Begin) -> SqlResult<Box<dyn Transaction>> {
         let txn = self.first.store.begin(begin).await?;
-        match read_key(&*txn, keys::unfinished_copy(self.number), true).await? {
-            Some(_) => Ok(txn),
+        let mark = keys::unfinished_copy(self.number);
+        match read_key(&*txn, mark.clone(), true).await? {
+            Some(stamp) => {
+                txn.put(mark, stamp).await?;
+                Ok(txn)
+            }
             None => Err(SqlError::new(
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the copy of the template was given up after a long pause",
@@ -260,21 +272,23 @@ impl Drop for Copy {
     }
 }
 
-/// The value of a mark that is written now.
-fn expiry(engine: &Engine) -> Bytes {
-    let time = (engine.clock)().saturating_add(engine.options.transactions.lease_micros());
-    time.to_be_bytes().to_vec().into()
-}
-
-/// Deletes an unfinished copy. `expired`: the value that its mark must still have.
-async fn give_up(store: &dyn Store, number: u32, expired: Option<&Bytes>) -> SqlResult<()> {
+/// Deletes an unfinished copy. A `collector` does so only if the claim of the copy has expired.
+async fn give_up(store: &dyn Store, number: u32, collector: Option<&Engine>) -> SqlResult<()> {
     let (mark, mut attempts) = (keys::unfinished_copy(number), Attempts::at_most(ATTEMPTS));
     loop {
         let txn = store.begin(attempts.begin).await?;
-        let found = txn.get(vec![mark.clone()], true).await?.pop().flatten();
-        if found.is_none_or(|found| expired.is_some_and(|expired| *expired != found)) {
+        let Some(stamp) = read_key(&*txn, mark.clone(), true).await? else {
             txn.rollback().await;
             return Ok(());
+        };
+        if let Some(collector) = collector {
+            let stamp = Stamp::decode(&stamp);
+            let term_micros = collector.options.transactions.lease_micros();
+            if !collector.is_due(stamp.expiry(&*txn, term_micros).await?) {
+                txn.rollback().await;
+                return Ok(());
+            }
+            stamp.revoke(&*txn).await?;
         }
         txn.delete(mark.clone()).await?;
         Database::clear(&*txn, number).await?;
@@ -295,11 +309,11 @@ impl Engine {
         let marks = read_range(&*txn, keys::unfinished_copies()).await?;
         txn.rollback().await;
         for (mark, value) in &marks {
-            let Some((number, time)) = mark.last_chunk().zip(value.first_chunk()) else {
+            let Some(number) = mark.last_chunk() else {
                 return Err(SqlError::internal("the mark of an unfinished copy is damaged"));
             };
-            if self.is_due(i64::from_be_bytes(*time)) {
-                give_up(&*self.store, u32::from_be_bytes(*number), Some(value)).await?;
+            if self.is_due(Stamp::decode(value).until) {
+                give_up(&*self.store, u32::from_be_bytes(*number), Some(self)).await?;
             }
         }
         Ok(())

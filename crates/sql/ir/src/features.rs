@@ -94,8 +94,6 @@ pub enum Feature {
     Vectors,
     /// Liveness leases that are not renewed, and keepalives of publishers that are not stored.
     RestingLeases,
-    /// The mark of an unfinished copy of a database names a liveness lease.
-    ClaimedCopies,
     /// The session that uses a replication slot holds a claim instead of a lock.
     ClaimedSlots,
     /// A row that moves to another partition leaves a trace for those who wait for it.
@@ -146,9 +144,7 @@ impl Feature {
             | Self::NewerSql
             | Self::Vectors => ClusterVersion::FURTHER_OBJECTS,
             Self::RestingLeases => ClusterVersion::RESTING_LEASES,
-            Self::ClaimedCopies | Self::ClaimedSlots | Self::MovedRows | Self::PageLocks => {
-                ClusterVersion::CLAIMED_SLOTS
-            }
+            Self::ClaimedSlots | Self::MovedRows | Self::PageLocks => ClusterVersion::CLAIMED_SLOTS,
         }
     }
 

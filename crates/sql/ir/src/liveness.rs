@@ -147,13 +147,8 @@ impl Liveness {
     /// Begins a claim, whose stamp `txn` must store. Only a transaction that has read knows the
     /// cluster version.
     pub fn claim(self: &Arc<Self>, txn: &dyn Transaction, term_micros: i64) -> Claim {
-        self.claim_since(Feature::NodeLiveness, txn, term_micros)
-    }
-
-    /// [`Self::claim`] for a record whose stamp may name the lease only with a later feature.
-    pub fn claim_since(self: &Arc<Self>, feature: Feature, txn: &dyn Transaction, term_micros: i64) -> Claim {
         let now = (self.clock)();
-        let has_lease = feature.is_enabled(txn);
+        let has_lease = Feature::NodeLiveness.is_enabled(txn);
         let held = Held {
             term_micros,
             renewed_at: now,

@@ -9,7 +9,7 @@
 //! PREFIX 'c' 0 0 (two bytes)              the layers: large transactions that are not folded yet
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
-//! PREFIX 'd' 0xffffffee 0 number          a database that is being copied: until when its copier may be silent
+//! PREFIX 'd' 0xffffffee 0 number          a database that is being copied: the stamp of its copier's claim
 //! PREFIX 'd' 0xfffffffb 0 node            the liveness lease of a SQL node
 //! PREFIX 'd' 0xfffffffc 0 database name   a subscription
 //! PREFIX 'd' 0xfffffffc 1 oid             the status and the claim of its worker

@@ -1,5 +1,5 @@
-//! Renews the claims whose stamps name no liveness lease, because older nodes would not look for
-//! it. The time in each claim's own record must then advance.
+//! Renews the claims that were taken before cluster version 10. Older nodes know no liveness lease,
+//! so the time in each claim's own record must advance.
 
 use std::sync::Arc;
 

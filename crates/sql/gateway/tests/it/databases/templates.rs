@@ -100,7 +100,8 @@ async fn a_copy_has_the_large_commits_that_are_not_folded_yet() {
     assert!(found.iter().map(|row| row[0].as_int().unwrap()).eq(1..=100));
 }
 
-/// The store of a node whose statement stops for ever after so many transactions that may write.
+/// Of the transactions that may write, this store lets so many begin, holds the next one for ever,
+/// and lets the later ones begin again, as its counter wraps.
 struct Dying(ClientStore, AtomicUsize, Arc<Notify>);
 
 impl Store for Dying {

@@ -19,7 +19,7 @@ use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{self, Catalog, Database, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
+use meridian_sql_ir::liveness::{Claim, Stamp};
 use meridian_sql_ir::store::{
     Attempts, Begin, KeyValue, Scan, Store, Transaction, first_keys, pace, read_key, read_range,
 };
@@ -87,7 +87,7 @@ struct Copy {
     chunk: Vec<KeyValue>,
     chunk_bytes: usize,
     is_published: bool,
-    _claim: Claim,
+    claim: Claim,
 }
 
 impl Copy {
@@ -97,9 +97,7 @@ impl Copy {
         let (number, claim) = loop {
             let txn = first.store.begin(attempts.begin).await?;
             let number = new.take_number(&*txn).await?;
-            let claim = first
-                .liveness
-                .claim_since(Feature::ClaimedCopies, &*txn, term_micros);
+            let claim = first.liveness.claim(&*txn, term_micros);
             txn.put(keys::unfinished_copy(number), claim.stamp.encode())
                 .await?;
             match txn.commit().await {
@@ -107,14 +105,13 @@ impl Copy {
                 result => break result.map(|()| (number, claim))?,
             }
         };
-        let mark = OldRecord::new(&first.store, keys::unfinished_copy(number));
         Ok(Self {
             first,
             number,
             chunk: Vec::new(),
             chunk_bytes: 0,
             is_published: false,
-            _claim: claim.or_renewing(mark),
+            claim,
         })
     }
 
@@ -199,6 +196,15 @@ impl Copy {
         let mut attempts = Attempts::at_most(ATTEMPTS);
         loop {
             let txn = self.transaction(attempts.begin).await?;
+            // Writing the mark makes whoever gives the copy up conflict, so that no key is left.
+            // The new term is for nodes before 0.1.47, which do not look for the lease.
+            let term_micros = self.first.options.transactions.lease_micros();
+            let stamp = Stamp {
+                until: (self.first.clock)().saturating_add(term_micros),
+                ..self.claim.stamp
+            };
+            txn.put(keys::unfinished_copy(self.number), stamp.encode())
+                .await?;
             for (key, value) in &self.chunk {
                 txn.put(key.clone(), value.clone()).await?;
             }
@@ -237,16 +243,11 @@ impl Copy {
         }
     }
 
-    /// A transaction that commits only while the copy has its mark. It writes the mark, so that
-    /// whoever gives the copy up at the same time has a conflict, and leaves no key behind.
+    /// A transaction that commits only while the copy has its mark.
     async fn transaction(&self, begin: Begin) -> SqlResult<Box<dyn Transaction>> {
         let txn = self.first.store.begin(begin).await?;
-        let mark = keys::unfinished_copy(self.number);
-        match read_key(&*txn, mark.clone(), true).await? {
-            Some(stamp) => {
-                txn.put(mark, stamp).await?;
-                Ok(txn)
-            }
+        match read_key(&*txn, keys::unfinished_copy(self.number), true).await? {
+            Some(_) => Ok(txn),
             None => Err(SqlError::new(
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the copy of the template was given up after a long pause",

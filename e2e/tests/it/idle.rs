@@ -18,7 +18,8 @@ use crate::security::{add_user, grant, permission, reason};
 const NODES: [&str; 3] = ["main", "n2", "n3"];
 /// Two rounds of the periodic tasks of a quiescent process.
 const QUIET: Duration = Duration::from_secs(30);
-const QUIET_TIMEOUT: Duration = Duration::from_secs(6 * 60);
+/// Published changes are deleted after some minutes.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(500);
 
@@ -52,7 +53,7 @@ async fn wait_until_journals_rest(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow, and needs psql: .ci/run slow-tests"]
+#[ignore = "slow, and needs psql and pg_recvlogical: .ci/run slow-tests"]
 async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
     let mut cluster = Cluster::start_alone(true).await;
     cluster.wait_until_ready("main").await;
@@ -69,8 +70,22 @@ async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
     psql(
         &cluster.postgres("main"),
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);
-         ALTER DATABASE meridian CONNECTION LIMIT 9",
+         ALTER DATABASE meridian CONNECTION LIMIT 9; CREATE PUBLICATION p FOR TABLE t",
     );
+    psql(
+        &cluster.postgres("main"),
+        "SELECT pg_create_logical_replication_slot('s', 'pgoutput')",
+    );
+    let received = cluster.directory().join("received");
+    // It ends with its connection, and so at the latest with the cluster.
+    let mut consumer = Command::new("pg_recvlogical")
+        .args(["--dbname", &cluster.postgres("n2"), "--slot=s", "--start"])
+        .args(["--option=proto_version=1", "--option=publication_names=p"])
+        .args(["--no-loop", "--file"])
+        .arg(&received)
+        .spawn()
+        .unwrap();
+    psql(&cluster.postgres("main"), "UPDATE t SET id = 1");
     // This session has claims, for which the other nodes ask its node.
     let mut pooled = Command::new("psql")
         .args(["-XAtq", &cluster.postgres("n3")])
@@ -80,6 +95,11 @@ async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
         .unwrap();
     let mut input = pooled.stdin.take().unwrap();
     writeln!(input, "LISTEN x; CREATE TEMP TABLE mine AS SELECT 7;").unwrap();
+    writeln!(
+        input,
+        "SELECT FROM pg_create_logical_replication_slot('mine', 'pgoutput', true);"
+    )
+    .unwrap();
     let admin = cluster.client().await;
     let day = Expiry::Ttl(Duration::from_secs(24 * 60 * 60));
     admin.put_expiring("ann/key", "value", day).await.unwrap();
@@ -110,9 +130,20 @@ async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
     }
     assert!(admin.get("ann/key").await.unwrap().is_some());
     assert_eq!(psql(&cluster.postgres("n2"), "SELECT id FROM t"), "1");
+    let active = "SELECT count(*) FROM pg_replication_slots WHERE active";
+    assert_eq!(psql(&cluster.postgres("main"), active), "2");
     writeln!(input, "TABLE mine;").unwrap();
     drop(input);
-    assert_eq!(pooled.wait_with_output().unwrap().stdout, b"7\n");
+    assert_eq!(pooled.wait_with_output().unwrap().stdout.trim_ascii(), b"7");
+
+    psql(&cluster.postgres("main"), "INSERT INTO t VALUES (4711)");
+    let deadline = Instant::now() + TIMEOUT;
+    while !String::from_utf8_lossy(&fs::read(&received).unwrap()).contains("4711\n") {
+        assert!(Instant::now() < deadline, "the consumer misses a change");
+        sleep(POLL).await;
+    }
+    consumer.kill().unwrap();
+    consumer.wait().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

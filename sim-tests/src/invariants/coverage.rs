@@ -64,6 +64,7 @@ const PATHS: &[(&str, u64)] = &[
     ("notification", 200),
     ("database-dropped", 200),
     ("revoke-held", 200),
+    ("slot-refused", 200),
     ("slot-resumed", 200),
     ("session-lock", 200),
     ("local-session", 200),

@@ -7,7 +7,6 @@ mod selection;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_executor::SchemaLock;
-use meridian_sql_executor::slots::Listing;
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, unknown_publication};
 use meridian_sql_ir::features::Feature;
@@ -127,7 +126,7 @@ impl Ddl<'_> {
     /// Events name their publications, so a consumer would silently miss those that were recorded
     /// under the other name.
     async fn require_no_slot(&self, renamed: &str) -> SqlResult<()> {
-        let Some(listing) = Listing::with_users(&*self.run.session.store).await? else {
+        let Some(listing) = self.run.session.locks.slots.listing().await? else {
             return Ok(());
         };
         let database = self.catalog.database.number;

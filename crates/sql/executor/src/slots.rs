@@ -1,8 +1,8 @@
 //! Replication slots: for each consumer, the position from which it still needs the changes.
 //!
-//! A slot is a key, so every node can serve it. The session that uses it holds a lock, which ends
-//! with the session or its process. Locks can be lost, so a consumer also replaces the slot's
-//! generation, without which no position is stored.
+//! A slot is a key, so every node can serve it. The session that uses it has a lock or a claim,
+//! which ends with the session or its process. Both can be lost, so a consumer also replaces the
+//! slot's generation, without which no position is stored.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -10,12 +10,14 @@
 //! | `head` | finds the current position |
 //! | `record` | the stored format |
 //! | `stored` | reads and changes records |
+//! | `possession` | keeps other sessions from a slot that is in use |
 //! | `consumed` | keeps consumed changes for the next run of a statement |
 //! | `functions` | the functions of SQL, and `pg_replication_slots` |
 
 mod consumed;
 mod functions;
 mod head;
+mod possession;
 mod record;
 mod stored;
 mod wal;
@@ -23,29 +25,26 @@ mod wal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Locker, Store, Transaction};
+use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::types::text::MAX_NAME_BYTES;
 use meridian_sql_types::{Context, SqlError, SqlResult, random};
-use meridian_types::{Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 use parking_lot::Mutex;
 
 pub(crate) use self::consumed::Consumed;
 pub(crate) use self::functions::FUNCTIONS;
 pub use self::head::advance_head;
+use self::possession::Possession;
+pub use self::possession::{Claimant, SlotClaim};
 pub use self::record::Slot;
+use self::stored::{Decide, change, insert, too_early};
 pub use self::stored::{Listing, present, system_identifier};
-use self::stored::{change, insert, too_early};
 pub use self::wal::{Anchor, Commit, Trail, WalReader};
 
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
-/// A session that has just ended releases its lock within so many pauses.
-const ATTEMPTS: usize = 10;
-const PAUSE_MS: u64 = 100;
 
 /// Whether a user has the attribute REPLICATION.
 pub fn may_replicate(roles: &Roles, user: &str) -> bool {
@@ -127,9 +126,10 @@ pub struct Reserved {
 /// The slots as one session uses them.
 pub struct Slots {
     store: Arc<dyn Store>,
+    claimant: Arc<Claimant>,
     session: u64,
-    /// The locks of its temporary slots.
-    temporary: Mutex<BTreeMap<String, Arc<dyn Locker>>>,
+    /// Its temporary slots.
+    temporary: Mutex<BTreeMap<String, Arc<Possession>>>,
     /// The stored anchor from which it has last counted, and what it has found.
     located: Mutex<Option<(Anchor, Anchor)>>,
 }
@@ -139,17 +139,29 @@ pub struct ActiveSlot {
     /// The record when it was acquired.
     pub slot: Slot,
     store: Arc<dyn Store>,
-    lock: Arc<dyn Locker>,
+    possession: Arc<Possession>,
 }
 
 impl Slots {
-    pub(crate) fn new(store: Arc<dyn Store>, session: u64) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>, claimant: Arc<Claimant>, session: u64) -> Self {
         Self {
             store,
+            claimant,
             session,
             temporary: Mutex::default(),
             located: Mutex::default(),
         }
+    }
+
+    /// The slots with their users. `None`: the cluster version has no slots.
+    pub async fn listing(&self) -> SqlResult<Option<Listing>> {
+        let mut listing = Listing::with_users(&*self.store, (self.claimant.clock)()).await?;
+        if let Some(listing) = &mut listing {
+            // The records of the session's ended slots may not be deleted yet.
+            let has_ended = |slot: &Slot| slot.owner == Some(self.session) && !self.is_alive(slot);
+            listing.slots.retain(|slot| !has_ended(slot));
+        }
+        Ok(listing)
     }
 
     /// Begins to create a slot. Its record is written before its start is chosen, so whoever does
@@ -161,7 +173,7 @@ impl Slots {
             let error = SqlError::unsupported(format!("the output plugin \"{}\"", new.plugin));
             return Err(error.hint("Use pgoutput."));
         }
-        let listing = Listing::with_users(&*self.store).await?.ok_or_else(too_early)?;
+        let listing = self.listing().await?.ok_or_else(too_early)?;
         let duplicate = || SqlError::duplicate_object("replication slot", name);
         // Slots that are created concurrently may exceed the limit a little.
         let others = listing.slots.iter().filter(|slot| slot.name != name);
@@ -173,7 +185,7 @@ impl Slots {
             );
             return Err(error.hint("Drop one: pg_replication_slots lists them."));
         }
-        let held = self.try_lock(name, false).await?.ok_or_else(duplicate)?;
+        let (possession, _) = self.try_take(name, false, &Ok).await?.ok_or_else(duplicate)?;
         if listing.valid().next().is_some() {
             // After a restore, this finds the others lost, so that the new one does not join them.
             self.current().await?;
@@ -193,13 +205,14 @@ impl Slots {
                 restart,
                 generation: random::identifier(),
                 owner: Some(self.session),
+                claim: None,
                 is_lost: false,
             })
         };
         let active = ActiveSlot {
             slot: insert(&*self.store, name, &decide).await?,
             store: self.store.clone(),
-            lock: held,
+            possession,
         };
         let (pin, start) = self.locate().await?;
         Ok(Reserved {
@@ -222,21 +235,21 @@ impl Slots {
         let position = active.update(start.position(), start, owner).await?;
         context.changed(&format!("CREATE_REPLICATION_SLOT {}", active.slot.name));
         if is_temporary {
-            self.temporary.lock().insert(active.slot.name, active.lock);
+            active.allow_rest().await;
+            self.temporary.lock().insert(active.slot.name, active.possession);
         }
         Ok(position)
     }
 
     /// Drops a slot. `waits`: until no other session has it.
     pub async fn remove(&self, name: &str, waits: bool, context: &Context) -> SqlResult<()> {
-        let _held = self.lock_slot(name, waits).await?;
         let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
             match old {
                 Some(old) if self.is_alive(&old) => Ok(None),
                 _ => Err(unknown(name)),
             }
         };
-        change(&*self.store, name, &decide).await?;
+        self.take(name, waits, &decide).await?;
         self.temporary.lock().remove(name);
         context.changed(&format!("DROP_REPLICATION_SLOT {name}"));
         Ok(())
@@ -244,7 +257,6 @@ impl Slots {
 
     /// Takes a slot of this database, and fences its earlier consumers.
     pub async fn acquire(&self, name: &str, database: u32) -> SqlResult<ActiveSlot> {
-        let held = self.lock_slot(name, false).await?;
         let generation = random::identifier();
         let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
             match old.filter(|old| self.is_alive(old)) {
@@ -257,11 +269,11 @@ impl Slots {
                 Some(old) => Ok(Some(Slot { generation, ..old })),
             }
         };
-        let slot = change(&*self.store, name, &decide).await?;
+        let (possession, slot) = self.take(name, false, &decide).await?;
         Ok(ActiveSlot {
             slot: slot.ok_or_else(|| unknown(name))?,
             store: self.store.clone(),
-            lock: held,
+            possession,
         })
     }
 
@@ -270,57 +282,28 @@ impl Slots {
         self.temporary.lock().clear();
     }
 
-    /// While this session has the lock, a temporary slot of another one has ended.
+    /// While this session has the slot, a temporary slot of another one has ended.
     fn is_alive(&self, slot: &Slot) -> bool {
         let is_own = |owner: u64| owner == self.session && self.temporary.lock().contains_key(&slot.name);
         slot.owner.is_none_or(is_own)
     }
 
-    async fn lock_slot(&self, name: &str, waits: bool) -> SqlResult<Arc<dyn Locker>> {
+    /// Takes a slot, and changes its record.
+    async fn take(
+        &self,
+        name: &str,
+        waits: bool,
+        decide: Decide<'_, Slot>,
+    ) -> SqlResult<(Arc<Possession>, Option<Slot>)> {
         check_name(name).map_err(|_| unknown(name))?;
-        if let Some(held) = self.try_lock(name, waits).await? {
-            return Ok(held);
+        if let Some(taken) = self.try_take(name, waits, decide).await? {
+            return Ok(taken);
         }
-        let listing = Listing::with_users(&*self.store).await?;
+        let listing = self.listing().await?;
         let user = listing.and_then(|listing| listing.user(name));
         let pid = user.map_or(0, backend_pid);
         let what = format!("replication slot \"{name}\" is active for PID {pid}");
         Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Stop its consumer first."))
-    }
-
-    /// `None`: another session has the lock.
-    async fn try_lock(&self, name: &str, waits: bool) -> SqlResult<Option<Arc<dyn Locker>>> {
-        let own = self.temporary.lock().get(name).cloned();
-        if own.is_some() {
-            return Ok(own);
-        }
-        let id = LockerId {
-            session: self.session,
-            scope: random::identifier(),
-        };
-        let locker = self.store.locker(id).ok_or_else(too_early)?;
-        let no_wait = LockWait::Never {
-            wanted: 1,
-            unchanged_since: None,
-        };
-        let request = LockRequest {
-            locks: vec![Lock {
-                key: Key(keys::slot_lock(name)),
-                mode: LockMode::AccessExclusive,
-            }],
-            watched: Vec::new(),
-            wait: if waits { LockWait::Patiently } else { no_wait },
-            is_firm: true,
-        };
-        for _ in 0..ATTEMPTS {
-            let outcome = locker.lock(request.clone()).await?;
-            match outcome {
-                LockOutcome::Granted(grant) if waits || !grant.taken.is_empty() => return Ok(Some(locker)),
-                LockOutcome::Granted(_) | LockOutcome::Deadlock { .. } => self.store.sleep(PAUSE_MS).await,
-                LockOutcome::Unsupported => return Err(too_early()),
-            }
-        }
-        Ok(None)
     }
 }
 
@@ -341,6 +324,17 @@ impl ActiveSlot {
     }
 
     async fn update(&self, position: u64, restart: Anchor, owner: Option<u64>) -> SqlResult<u64> {
+        let advance = |old: Slot| Slot {
+            confirmed: old.confirmed.max(position),
+            restart: old.restart.max(restart),
+            owner,
+            ..old
+        };
+        Ok(self.change(advance).await?.confirmed)
+    }
+
+    /// Changes the record, unless the slot is lost or has another consumer.
+    async fn change(&self, new: impl Fn(Slot) -> Slot + Sync) -> SqlResult<Slot> {
         let name = self.slot.name.as_str();
         let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
             match old {
@@ -350,15 +344,10 @@ impl ActiveSlot {
                     Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Give each consumer its own slot."))
                 }
                 Some(old) if old.is_lost => Err(lost(name)),
-                Some(old) => Ok(Some(Slot {
-                    confirmed: old.confirmed.max(position),
-                    restart: old.restart.max(restart),
-                    owner,
-                    ..old
-                })),
+                Some(old) => Ok(Some(new(old))),
             }
         };
         let slot = change(&*self.store, name, &decide).await?;
-        slot.map(|slot| slot.confirmed).ok_or_else(|| unknown(name))
+        slot.ok_or_else(|| unknown(name))
     }
 }

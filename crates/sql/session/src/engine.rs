@@ -122,8 +122,10 @@ pub mod verify;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use meridian_sql_executor::slots::Claimant;
 use meridian_sql_executor::{EngineScope, Releases, Sequences, SessionLocks, TempSpace};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::liveness::Liveness;
@@ -210,6 +212,7 @@ pub struct Engine {
     monitor: Arc<Monitor>,
     role_sessions: Arc<RoleSessions>,
     liveness: Arc<Liveness>,
+    claimant: Arc<Claimant>,
     catalog: Arc<Mutex<Arc<Catalog>>>,
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
@@ -311,7 +314,14 @@ impl Engine {
             functions: meridian_sql_monitor::WAITING_FUNCTIONS,
             monitor: monitor.clone(),
         });
+        let node = monitor.clone();
+        let claimant = Arc::new(Claimant {
+            liveness: liveness.clone(),
+            clock: clock.clone(),
+            doubt_leases: Box::new(move || node.jobs.of_node(Kind::Challenges).run_within(Duration::ZERO)),
+        });
         Arc::new(Self {
+            claimant,
             statistics,
             transactions,
             queue: notifications::Queue::default(),
@@ -372,7 +382,7 @@ impl Engine {
     ) -> Arc<SessionLocks> {
         let mut locks = SessionLocks::new(
             self.store.clone(),
-            self.liveness.clone(),
+            self.claimant.clone(),
             context.session_id,
             self.releases.clone(),
         );

@@ -8,6 +8,7 @@
 //! ```
 
 mod initial_copy;
+mod temporary;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ pub(super) async fn run(process: &Process) -> Verdict {
         producer(1),
         until(process, Phase::Calm, add_columns(process, &acknowledged)),
         initial_copy::run(process),
+        temporary::run(process),
         consume(process, &mut consumer, &acknowledged)
     )?;
     // The slot would keep the journal from being trimmed.

@@ -43,7 +43,7 @@ use meridian_types::{KeyRange, Lock, LockMode, LockOutcome, LockRequest, LockWai
 use super::handover::{NO_SNAPSHOT, excluding_traces};
 use super::release::{Release, Releases, delete_records};
 use crate::locks::{HeldLocks, Waiting, lock_on};
-use crate::slots::Slots;
+use crate::slots::{Claimant, Slots};
 
 /// The term of a lock's claim.
 const TERM_MICROS: i64 = 7_000_000;
@@ -177,11 +177,11 @@ pub(super) fn is_stale(claim: &Claim, now: i64) -> bool {
 
 impl SessionLocks {
     /// For a new session.
-    pub fn new(store: Arc<dyn Store>, liveness: Arc<Liveness>, session: u64, releases: Releases) -> Self {
+    pub fn new(store: Arc<dyn Store>, claimant: Arc<Claimant>, session: u64, releases: Releases) -> Self {
         Self {
-            slots: Slots::new(store.clone(), session),
+            liveness: claimant.liveness.clone(),
+            slots: Slots::new(store.clone(), claimant, session),
             store,
-            liveness,
             session,
             observer: None,
             backend: None,

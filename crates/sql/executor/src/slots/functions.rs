@@ -123,7 +123,7 @@ async fn advance(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult
 impl ExecutionContext {
     /// The rows of `pg_replication_slots`.
     pub(crate) async fn slot_view(&self) -> SqlResult<Vec<Row>> {
-        let Some(listing) = Listing::with_users(&*self.session.store).await? else {
+        let Some(listing) = self.session.locks.slots.listing().await? else {
             return Ok(Vec::new());
         };
         let slots = Vec::from_iter(listing.slots.iter().filter(|slot| listing.exists(slot)));

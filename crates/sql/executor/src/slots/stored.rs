@@ -1,10 +1,13 @@
 //! Reads and changes the records of slots, in transactions of their own: as in PostgreSQL, no
 //! rollback undoes the change of a slot.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::liveness::AT_REST;
 use meridian_sql_ir::store::{Attempts, Begin, Store, Transaction, read_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult, random};
@@ -36,7 +39,7 @@ pub async fn system_identifier(store: &dyn Store) -> SqlResult<String> {
 }
 
 /// Gives the new state for the old one. `None`: it does not exist.
-type Decide<'a, T> = &'a (dyn Fn(Option<T>) -> SqlResult<Option<T>> + Sync);
+pub(super) type Decide<'a, T> = &'a (dyn Fn(Option<T>) -> SqlResult<Option<T>> + Sync);
 
 async fn change_key(store: &dyn Store, key: Bytes, decide: Decide<'_, Bytes>) -> SqlResult<Option<Bytes>> {
     let mut attempts = Attempts::at_most(ATTEMPTS);
@@ -123,6 +126,8 @@ pub struct Listing {
     databases: Vec<Database>,
     /// Empty without slots.
     locks: Vec<LockEntry>,
+    /// By the name of its slot, the session and the expiry of each claim that holds.
+    claims: BTreeMap<String, (u64, i64)>,
 }
 
 impl Listing {
@@ -147,11 +152,29 @@ impl Listing {
             may_count: Feature::CountedLsns.is_enabled(txn),
             databases: Vec::new(),
             locks: Vec::new(),
+            claims: BTreeMap::new(),
         })
     }
 
     /// Reads the records. `None`: the cluster version has no slots.
     pub async fn records(store: &dyn Store) -> SqlResult<Option<Self>> {
+        Self::load(store, None).await
+    }
+
+    /// The same, with the sessions that use them. `now`: the time of the node.
+    pub async fn with_users(store: &dyn Store, now: i64) -> SqlResult<Option<Self>> {
+        let listing = Self::records(store).await?;
+        if listing.as_ref().is_none_or(|listing| listing.slots.is_empty()) {
+            return Ok(listing);
+        }
+        // Claims are read after the locks, so a user that exchanges its lock is not missed.
+        let locks = store.locks().await?;
+        let listing = Self::load(store, Some(now)).await?;
+        Ok(listing.map(|listing| Self { locks, ..listing }))
+    }
+
+    /// With a time, it also finds the claims that hold.
+    async fn load(store: &dyn Store, now: Option<i64>) -> SqlResult<Option<Self>> {
         let (txn, _) = match present(store).await {
             Err(error) if error.code == state::FEATURE_NOT_SUPPORTED => return Ok(None),
             present => present?,
@@ -166,17 +189,16 @@ impl Listing {
                 .databases
                 .extend(Database::named(&*txn, FIRST, false).await?);
         }
+        for slot in &listing.slots {
+            if let Some((claim, now)) = slot.claim.zip(now) {
+                let expiry = claim.expiry(&*txn).await?;
+                if now <= expiry {
+                    listing.claims.insert(slot.name.clone(), (claim.session, expiry));
+                }
+            }
+        }
         txn.rollback().await;
         Ok(Some(listing))
-    }
-
-    /// The same, with the sessions that use them.
-    pub async fn with_users(store: &dyn Store) -> SqlResult<Option<Self>> {
-        let mut listing = Self::records(store).await?;
-        if let Some(listing) = listing.as_mut().filter(|listing| !listing.slots.is_empty()) {
-            listing.locks = store.locks().await?;
-        }
-        Ok(listing)
     }
 
     /// The database of a slot, unless that was dropped.
@@ -187,6 +209,10 @@ impl Listing {
 
     /// The session that has the slot. Needs [`Self::with_users`].
     pub(super) fn user(&self, name: &str) -> Option<u64> {
+        // The holder of the lock may be waiting for the end of the claim.
+        if let Some((session, _)) = self.claims.get(name) {
+            return Some(*session);
+        }
         let key = keys::slot_lock(name);
         let mut held = self.locks.iter().filter(|entry| entry.waiting.is_none());
         held.find(|entry| entry.lock.key.0 == key)
@@ -197,6 +223,11 @@ impl Listing {
     /// later. Needs [`Self::with_users`].
     pub fn exists(&self, slot: &Slot) -> bool {
         self.database(slot).is_some() && (slot.owner.is_none() || slot.owner == self.user(&slot.name))
+    }
+
+    /// Whether a temporary slot can end without a further commit. Needs [`Self::with_users`].
+    pub fn may_end_silently(&self, slot: &Slot) -> bool {
+        slot.owner.is_some() && !matches!(self.claims.get(&slot.name), Some((_, AT_REST)))
     }
 
     /// The slots that are not lost.

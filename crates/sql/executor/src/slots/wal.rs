@@ -56,7 +56,7 @@ impl Anchor {
         out.put_u64(self.counted.unwrap_or(0));
     }
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(super) fn decode(mut bytes: impl Buf) -> Option<Self> {
         Some(Self {
             at: bytes.try_get_u64().ok()?,
             counted: Some(bytes.try_get_u64().ok()?).filter(|position| *position != 0),

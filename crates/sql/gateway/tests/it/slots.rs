@@ -5,17 +5,19 @@ mod positions;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_client::Key;
 use meridian_postgres::client::Connection;
 use meridian_sql::Context;
+use meridian_sql::catalog::keys;
 use meridian_sql::conninfo::Conninfo;
-use meridian_sql::execute::slots::{Listing, NewSlot, PLUGIN};
+use meridian_sql::execute::slots::{Claimant, Listing, NewSlot, PLUGIN, Slot};
 use meridian_sql::execute::{Releases, SessionLocks};
 use meridian_sql::liveness::Liveness;
 use meridian_sql::publisher::Publisher;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
 
-use crate::embedded::{Embedded, Layout};
+use crate::embedded::{Embedded, Layout, overwrite};
 use crate::peers::Pair;
 use crate::server::{Server, code, rows};
 use crate::waits::script::eventually;
@@ -37,9 +39,13 @@ async fn consumer(server: &Server) -> Connection {
 async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let store = Arc::new(ClientStore::new(cluster.store()));
-    let liveness = Liveness::new(store.clone(), Arc::new(|| 0), || ());
+    let claimant = Arc::new(Claimant {
+        liveness: Liveness::new(store.clone(), Arc::new(|| 0), || ()),
+        clock: Arc::new(|| 0),
+        doubt_leases: Box::new(|| ()),
+    });
     let [a, b] = [1, 2]
-        .map(|session| SessionLocks::new(store.clone(), liveness.clone(), session, Releases::default()));
+        .map(|session| SessionLocks::new(store.clone(), claimant.clone(), session, Releases::default()));
     let new = NewSlot {
         name: "s",
         plugin: PLUGIN,
@@ -109,6 +115,65 @@ async fn an_idle_slot_follows_other_commits_but_not_that_of_the_head() {
         }
     }
     panic!("every run of the job commits");
+}
+
+#[tokio::test]
+async fn the_record_of_version_23_is_read_and_its_expired_claim_is_passed() {
+    let server = Server::open().await;
+    let sql = server.connect().await;
+    let numbers = |numbers: &[u64]| Vec::from_iter(numbers.iter().flat_map(|number| number.to_be_bytes()));
+    let record = [
+        &b"\x03\0\0\0\0"[..],
+        &numbers(&[256, 4, 0]),
+        &[0],
+        &numbers(&[9, 256, 5, 6, 7, 8]),
+    ]
+    .concat();
+    let slot = Slot::decode("s", &record).unwrap();
+    let claim = slot.claim.unwrap();
+    assert_eq!((slot.restart.at, claim.session, claim.stamp.until), (9, 5, 6));
+    assert_eq!(slot.encode(), record);
+    assert!(Slot::decode("s", &record[..record.len() - 1]).is_err());
+
+    overwrite(&server.store(), &Key(keys::slot("s")), &record).await;
+    assert_eq!(rows(&sql, "SELECT active FROM pg_replication_slots").await, ["f"]);
+    rows(&sql, "SELECT pg_drop_replication_slot('s')").await;
+}
+
+#[tokio::test]
+async fn a_consumer_at_rest_keeps_its_slot_has_no_lag_and_gets_the_next_change() {
+    let server = Server::open().await;
+    let sql = server.connect().await;
+    for text in [SETUP, CREATE] {
+        rows(&sql, text).await;
+    }
+    let connection = consumer(&server).await;
+    connection.begin_copy(START).await.unwrap();
+    let store = ClientStore::new(server.store());
+    let is_claimed = async || {
+        Listing::records(&store).await.unwrap().unwrap().slots[0]
+            .claim
+            .is_some()
+    };
+    while !is_claimed().await {
+        assert_eq!(connection.receive().await.unwrap().unwrap()[0], b'k');
+    }
+    let removal = "SELECT pg_drop_replication_slot('s')";
+    assert_eq!(code(&sql, removal).await, SqlState::OBJECT_IN_USE);
+    let user = "SELECT active FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid";
+    assert_eq!(rows(&sql, user).await, ["t"]);
+
+    let lag = "SELECT write_lag FROM pg_stat_replication";
+    while rows(&sql, lag).await != ["00:00:00"] {
+        let keepalive = connection.receive().await.unwrap().unwrap();
+        let update = [&b"r"[..], &keepalive[1..9], &[0; 25]].concat();
+        connection.send(update.into()).await.unwrap();
+    }
+    rows(&sql, "INSERT INTO t VALUES (1)").await;
+    while connection.receive().await.unwrap().unwrap().get(25) != Some(&b'I') {}
+    drop(connection);
+    eventually(&sql, "SELECT active FROM pg_replication_slots", "f").await;
+    rows(&sql, removal).await;
 }
 
 #[tokio::test]

@@ -2,14 +2,16 @@
 //! a time, however large that is.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use futures::future::BoxFuture;
 use futures::stream::try_unfold;
 use futures::{FutureExt, StreamExt};
-use meridian_sql_executor::slots::{ActiveSlot, Commit, Trail, WalReader, may_replicate, present};
+use meridian_sql_executor::slots::{ActiveSlot, Anchor, Commit, Trail, WalReader, may_replicate, present};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::events::{Decoder, Step};
 use meridian_sql_ir::store::{Store, pace};
+use meridian_sql_jobs::Commits;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Replication, Wal};
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -18,11 +20,14 @@ use parking_lot::Mutex;
 use super::filters::Filters;
 use super::options::Output;
 use super::pgoutput::Encoder;
+use super::quiet::Quiet;
 
 /// A slot, and the anchors to which it may advance.
 pub(super) struct Progress {
     active: ActiveSlot,
     trail: Mutex<Trail>,
+    /// The position at which the sender rests, or else `u64::MAX`.
+    rests_at: AtomicU64,
 }
 
 impl Progress {
@@ -30,6 +35,14 @@ impl Progress {
     pub(super) fn confirm(self: Arc<Self>, position: u64) -> BoxFuture<'static, SqlResult<()>> {
         let restart = self.trail.lock().confirm(position);
         async move { self.active.confirm(position, restart).await.map(drop) }.boxed()
+    }
+
+    /// See [`Replication::time_of`]. The position of a sender at rest is still the current one.
+    fn time_of(&self, position: u64) -> u64 {
+        match position >= self.rests_at.load(Relaxed) {
+            true => u64::MAX,
+            false => self.trail.lock().find(position).at,
+        }
     }
 }
 
@@ -44,6 +57,8 @@ pub struct Sender {
     passed: u64,
     publications: Vec<String>,
     reader: WalReader,
+    /// Only a stream has it.
+    quiet: Option<Quiet>,
     /// The commit that is being read, with the events that are left.
     commit: Option<Commit>,
     /// The events that are being read, and where they start.
@@ -76,7 +91,12 @@ impl Sender {
             reader: WalReader::following(&*store, restart),
             filters: Filters::new(catalog.clone()),
             encoder: Encoder::new(context.client_encoding, output.is_binary.then_some(catalog)),
-            progress: Arc::new(Progress { active, trail }),
+            progress: Arc::new(Progress {
+                active,
+                trail,
+                rests_at: u64::MAX.into(),
+            }),
+            quiet: None,
             passed: restart.position(),
             commit: None,
             decoding: None,
@@ -88,14 +108,15 @@ impl Sender {
     }
 
     /// The stream that the protocol server sends to the client.
-    pub fn into_replication(self) -> Replication {
+    pub fn into_replication(mut self, commits: Commits) -> Replication {
+        self.quiet = Some(Quiet::new(commits));
         let confirming = self.progress.clone();
         let shown = self.progress.clone();
         Replication {
             confirmed: shown.active.slot.confirmed,
             steps: try_unfold(self, Self::streamed).boxed(),
             confirm: Box::new(move |position| confirming.clone().confirm(position)),
-            time_of: Box::new(move |position| shown.trail.lock().find(position).at),
+            time_of: Box::new(move |position| shown.time_of(position)),
         }
     }
 
@@ -161,13 +182,39 @@ impl Sender {
         }
     }
 
+    /// Waits for the next commit without a watch or a lock, if the cluster is idle and all is read.
+    async fn rest(&mut self) {
+        let (Some(quiet), anchor) = (&mut self.quiet, self.reader.anchor) else {
+            return;
+        };
+        if quiet.is_reached(&*self.store, anchor.at).await {
+            // A reader watches only from its first step on.
+            self.reader = WalReader::following(&*self.store, anchor);
+            self.progress.active.allow_rest().await;
+            self.progress.rests_at.store(anchor.position(), Relaxed);
+            quiet.wait_for_end().await;
+        }
+    }
+
     async fn read(&mut self) -> SqlResult<()> {
-        let Progress { active, trail } = &*self.progress;
+        self.rest().await;
+        let Progress {
+            active,
+            trail,
+            rests_at,
+        } = &*self.progress;
+        let counted = self.reader.anchor.counted;
         self.commit = match self.reader.step().await {
             Ok(commit) => commit,
             Err(error) => return Err(active.read_failed(error).await),
         };
+        if let Some(commit) = &self.commit {
+            // The position before a commit was the current one until then, also during a rest.
+            let at = commit.timestamp;
+            trail.lock().push(Anchor { at, counted });
+        }
         trail.lock().push(self.reader.anchor);
+        rests_at.store(u64::MAX, Relaxed);
         match &mut self.commit {
             None => self.encoder.progress(self.reader.anchor.position()),
             Some(commit) if commit.end <= self.from.max(active.slot.confirmed) => commit.events.clear(),

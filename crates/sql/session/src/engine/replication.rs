@@ -170,11 +170,15 @@ impl EngineSession {
     async fn start_replication(&mut self, name: &str, from: u64, output: Output) -> SqlResult<Reply> {
         self.refuse_explicit_block("START_REPLICATION")?;
         let (engine, locks, context) = (self.engine.clone(), self.locks.clone(), self.context.clone());
+        // After a crash, the slot's claim then runs out during the grace period of its lock.
+        (engine.claimant.doubt_leases)();
         let (txn, _) = slots::present(&*engine.store).await?;
         let catalog = engine.load_catalog(&*txn, &engine.known_catalog()).await?;
         txn.rollback().await;
         let active = locks.slots.acquire(name, catalog.database.number).await?;
         let sender = Sender::new(engine.store.clone(), context, catalog, active, from, output)?;
-        Ok(Reply::Stream(sender.into_replication()))
+        Ok(Reply::Stream(
+            sender.into_replication(engine.monitor.jobs.commits()),
+        ))
     }
 }

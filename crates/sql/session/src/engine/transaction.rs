@@ -147,7 +147,7 @@ impl Engine {
         let session = meridian_sql_types::random::identifier().max(1);
         let locks = Arc::new(SessionLocks::new(
             self.store.clone(),
-            self.liveness.clone(),
+            self.claimant.clone(),
             session,
             self.releases.clone(),
         ));

@@ -16,7 +16,7 @@ fn two_nodes(has_liveness: bool) -> (FakeCluster, Node, Node) {
     (cluster, a, b)
 }
 
-async fn is_true(session: &mut EngineSession, condition: &str) -> bool {
+pub(super) async fn is_true(session: &mut EngineSession, condition: &str) -> bool {
     let result = run(session, &format!("DO $$ BEGIN ASSERT {condition}; END $$")).await;
     if let Err(error) = &result {
         assert_eq!(error.code, "P0004", "{error}");

@@ -7,6 +7,7 @@ use futures::future::{BoxFuture, Either, select};
 use meridian_sql_executor::slots::{Listing, Slot, WalReader, advance_head};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
+use meridian_sql_ir::liveness::Clock;
 use meridian_sql_ir::records::load_range;
 use meridian_sql_ir::store::{Begin, Store};
 use meridian_sql_jobs::Job;
@@ -15,7 +16,7 @@ use meridian_sql_types::error::state;
 
 use crate::engine::{Engine, Engines};
 
-/// After a takeover, the session of a temporary slot has restored its lock within this time.
+/// After an outage, the lock or claim of a temporary slot is restored within this time.
 const RENEWAL_MS: u64 = 5_000;
 /// Slots that lag less are not checked: their consumers would notice a loss.
 const BEHIND_NANOS: u64 = 30_000_000_000;
@@ -85,17 +86,16 @@ impl Engines {
     /// that neither hold the journal back.
     pub fn check_slots<'a>(&'a self, job: &'a Job) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
-            let store = &*self.first.store;
-            let Some(listing) = Listing::with_users(store).await? else {
+            let (store, clock) = (&*self.first.store, &self.first.clock);
+            let Some(listing) = Listing::with_users(store, clock()).await? else {
                 return Ok(());
             };
-            // The end of a temporary slot's session is no event.
-            if listing.slots.iter().any(|slot| slot.owner.is_some()) {
+            if listing.slots.iter().any(|slot| listing.may_end_silently(slot)) {
                 job.wake();
             }
             let slots = listing.slots.iter().cloned();
             let (mut existing, ended): (Vec<Slot>, Vec<Slot>) = slots.partition(|slot| listing.exists(slot));
-            remove_ended(store, ended).await?;
+            remove_ended(store, clock, ended).await?;
             existing.retain(|slot| {
                 !slot.is_lost && slot.restart.at.saturating_add(BEHIND_NANOS) < listing.snapshot
             });
@@ -126,12 +126,12 @@ async fn failing_subscriptions(store: &dyn Store) -> SqlResult<Vec<String>> {
     Ok(names)
 }
 
-async fn remove_ended(store: &dyn Store, ended: Vec<Slot>) -> SqlResult<()> {
+async fn remove_ended(store: &dyn Store, clock: &Clock, ended: Vec<Slot>) -> SqlResult<()> {
     if ended.is_empty() {
         return Ok(());
     }
     store.sleep(RENEWAL_MS).await;
-    let Some(listing) = Listing::with_users(store).await? else {
+    let Some(listing) = Listing::with_users(store, clock()).await? else {
         return Ok(());
     };
     for slot in ended {

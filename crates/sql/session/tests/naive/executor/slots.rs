@@ -13,6 +13,7 @@ fn stored_records_stay_readable() {
         restart: Anchor::timed(256),
         generation: 4,
         owner: Some(5),
+        claim: None,
         is_lost: true,
     };
     assert_eq!(slot.encode(), &stored[..]);

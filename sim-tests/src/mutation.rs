@@ -248,6 +248,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::TokenId => "R22a: a second attempt commits, although its token says aborted",
         Rule::AdvisoryHandover => "SQL: the holder of an advisory lock misses the work of the last one",
         Rule::LeaseChallenge => "SQL: the liveness lease of a dead node rests for ever",
+        Rule::SlotClaim => "SQL: a session takes a replication slot that another one has claimed",
         Rule::LostColumn => "SQL: a writer commits values of a column that was dropped",
         Rule::OutdatedEvents => "SQL: a writer passes a new publication without events",
         Rule::EventColumns => "SQL: row events lack a column that was added before their commit",

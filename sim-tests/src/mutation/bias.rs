@@ -216,7 +216,7 @@ impl Mutation {
                 "SQL clients, new indexes and constraints, no faults",
                 sql::constraining,
             ),
-            Self::Rule(Rule::EventColumns | Rule::OutdatedEvents) => {
+            Self::Rule(Rule::EventColumns | Rule::OutdatedEvents | Rule::SlotClaim) => {
                 ("SQL clients with a slot, no faults", sql::publishing)
             }
             Self::Rule(Rule::KeyShare) => ("SQL clients that share keys, no faults", sql::sharing_keys),

@@ -418,6 +418,8 @@ rules! {
     AdvisoryHandover = "advisory-handover",
     /// SQL: a liveness lease that rests is challenged if no node vouches for it.
     LeaseChallenge = "lease-challenge",
+    /// SQL: nobody takes a replication slot while the claim of another session holds.
+    SlotClaim = "slot-claim",
 }
 
 /// Whether this build can break rules.

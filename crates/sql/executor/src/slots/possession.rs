@@ -19,6 +19,7 @@ use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::liveness::{AT_REST, Claim, Clock, Liveness, Stamp};
 use meridian_sql_ir::store::{Locker, Store, Transaction};
 use meridian_sql_types::{SqlResult, random};
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 use parking_lot::Mutex;
 
@@ -172,7 +173,7 @@ impl Slots {
             if slot.and_then(|slot| slot.claim) != Some(claim) {
                 return Ok(true);
             }
-            if expiry < now {
+            if expiry < now || is_broken(Rule::SlotClaim) {
                 return claim.end(&*self.store, name).await.map(|()| true);
             }
             if attempts == 0 && expiry == AT_REST {

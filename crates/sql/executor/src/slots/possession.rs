@@ -31,8 +31,9 @@ const ATTEMPTS: usize = 10;
 const PAUSE_MS: u64 = 100;
 /// With this term, a node tends the claim every second.
 const TERM_MICROS: i64 = 5_000_000;
-/// For how long a claim outlasts its last renewal: as long as a lock does.
-const SILENCE_MICROS: i64 = 6_000_000;
+/// For how long a claim outlasts its last renewal. A challenge dates that 4 s back, so the rest is
+/// all the time that a stalled node has to answer.
+const SILENCE_MICROS: i64 = 8_000_000;
 
 /// What the sessions of a node need to hold claims, and to judge those of others.
 pub struct Claimant {

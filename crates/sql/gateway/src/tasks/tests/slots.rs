@@ -181,11 +181,27 @@ async fn the_first_attempt_takes_a_slot_from_a_silent_node_whose_consumer_is_the
         // Unlike a dead one, this node still vouches for a while.
         sleep(Duration::from_millis(3_100)).await;
         let mut next = Consumer::start(&b).await.unwrap();
-        assert!(stopped.elapsed() <= Duration::from_millis(6_200), "{seconds}");
+        assert!(stopped.elapsed() <= Duration::from_millis(8_200), "{seconds}");
         let (_, position) = late.received();
         let fenced = (late.confirm)(position.unwrap()).await;
         assert_eq!(fenced.unwrap_err().code, "55006");
         pass(1).await;
         assert_eq!(next.received().0, "1");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stalls_just_before_a_challenge_keeps_its_slot_for_four_seconds() {
+    let cluster = FakeCluster::new();
+    let (mut a, mut b) = (Node::start(&cluster), Node::start(&cluster));
+    b.running.abort_all();
+    let work = format!("{PUBLISH}; {}", create(false));
+    drop(a.session("meridian", &work).await);
+    let _late = Consumer::start(&a).await.unwrap();
+    assert!(rests(&cluster).await);
+    a.running.abort_all();
+    let (stopped, tasks) = (Instant::now(), b.tasks.clone());
+    b.running.spawn(async move { tasks.run().await });
+    Consumer::start(&b).await.unwrap();
+    assert!(stopped.elapsed() >= Duration::from_secs(4));
 }

@@ -185,6 +185,11 @@ impl Slots {
             );
             return Err(error.hint("Drop one: pg_replication_slots lists them."));
         }
+        let is_own = |slot: &Slot| slot.name == name && slot.owner == Some(self.session);
+        if !listing.slots.iter().any(is_own) {
+            // Another session may have ended its temporary slot while this node was silent.
+            self.temporary.lock().remove(name);
+        }
         let (possession, _) = self.try_take(name, false, &Ok).await?.ok_or_else(duplicate)?;
         if listing.valid().next().is_some() {
             // After a restore, this finds the others lost, so that the new one does not join them.

@@ -125,6 +125,7 @@ async fn a_late_owner_leaves_the_slot_alone_that_has_got_the_name_of_its_tempora
     drop(b.session("meridian", &create(false)).await);
     let removal = "DO $$ BEGIN PERFORM pg_drop_replication_slot('s'); END $$";
     assert_eq!(run(&mut owner, removal).await.unwrap_err().code, "42704");
+    assert_eq!(run(&mut owner, &create(true)).await.unwrap_err().code, "42710");
     drop(owner);
     pass(150).await;
     assert!(exists(&cluster, keys::slot("s")).await);

@@ -187,7 +187,8 @@ impl Sender {
         let (Some(quiet), anchor) = (&mut self.quiet, self.reader.anchor) else {
             return;
         };
-        if quiet.is_reached(&*self.store, anchor.at).await {
+        // A position that is a timestamp advances without any commit.
+        if anchor.counted.is_some() && quiet.is_reached(&*self.store, anchor.at).await {
             // A reader watches only from its first step on.
             self.reader = WalReader::following(&*self.store, anchor);
             self.progress.active.allow_rest().await;

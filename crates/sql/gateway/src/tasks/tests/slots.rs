@@ -206,3 +206,17 @@ async fn a_node_that_stalls_just_before_a_challenge_keeps_its_slot_for_four_seco
     Consumer::start(&b).await.unwrap();
     assert!(stopped.elapsed() >= Duration::from_secs(4));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_position_that_is_a_timestamp_advances_in_an_idle_cluster() {
+    let cluster = FakeCluster::new();
+    cluster.set_cluster_version(8);
+    let node = Node::start(&cluster);
+    let work = format!("{PUBLISH}; {}", create(false));
+    drop(node.session("meridian", &work).await);
+    let mut consumer = Consumer::start(&node).await.unwrap();
+    pass(300).await;
+    consumer.received();
+    pass(10).await;
+    assert!(consumer.received().1.is_some());
+}

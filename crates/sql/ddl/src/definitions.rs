@@ -180,7 +180,7 @@ impl Rewriter<'_> {
             ) || before.is_used_as_type(object.oid())
         });
         let mut views = Vec::new();
-        let dependents = before.possible_dependents(names.iter().map(|named| named.oid()));
+        let dependents = before.possible_users(names.iter().map(|named| named.oid()));
         for old in &dependents {
             // A cast to the row type of a table has its name.
             let affects_all = affects_all || names.iter().any(|named| may_name_type(old, named));

@@ -254,7 +254,7 @@ impl Ddl<'_> {
             |user: &str| SqlError::no_feature(format!("cannot alter type of a column used by {user}"));
         // A view can also take the column from a value of the row type.
         let is_type = self.before.is_used_as_type(old.oid);
-        for object in self.catalog.possible_dependents([old.oid]) {
+        for object in self.catalog.possible_users([old.oid]) {
             if let Some(view) = object.any_view()
                 && (is_type || view.uses.contains(&old.oid))
                 && views::dependencies(&self.before, self.context, &view).contains(&(old.oid, id))

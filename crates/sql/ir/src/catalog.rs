@@ -49,6 +49,7 @@ mod user_type;
 mod values;
 mod view;
 mod view_options;
+mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

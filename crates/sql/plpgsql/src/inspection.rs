@@ -39,7 +39,7 @@ pub fn inspect(routine: &Routine, binder: &Binder<'_>, describe: Describe) -> Sq
             .collect());
     }
     let mut walks = Vec::new();
-    for relation in catalog.possible_dependents([routine.oid]) {
+    for relation in catalog.possible_users([routine.oid]) {
         let triggers = relation.triggers().iter();
         for trigger in triggers.filter(|trigger| trigger.function == TriggerFunction::Routine(routine.oid)) {
             let tables = TransitionTables {

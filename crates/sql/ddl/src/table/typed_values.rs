@@ -95,7 +95,7 @@ impl Ddl<'_> {
         }
         let dependents = self
             .catalog
-            .possible_dependents(reshaped.iter().filter_map(|ty| ty.defining_object()));
+            .possible_users(reshaped.iter().filter_map(|ty| ty.defining_object()));
         let tables: Vec<Table> = dependents
             .into_iter()
             .filter_map(|it| it.as_table().cloned())
@@ -127,7 +127,7 @@ impl Ddl<'_> {
         let row_type = BTreeSet::from([relation.oid().row_type()]);
         let mut naming = self
             .before
-            .possible_dependents([relation.oid()])
+            .possible_users([relation.oid()])
             .into_iter()
             .filter(|object| may_name_type(object, relation));
         naming.any(|object| self.indexes_reshaped(object.oid(), &row_type))

@@ -112,12 +112,13 @@ impl Ddl<'_> {
 
     /// The foreign keys from and to a table.
     fn keys_involving(&self, table: Oid) -> Vec<(&Table, &ForeignKey)> {
-        let all = self
-            .catalog
-            .possibly_dependent_tables(table)
-            .flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
-        all.filter(|(child, key)| child.oid == table || key.to == table)
-            .collect()
+        let own = self.catalog.table(table).into_iter();
+        let own = own.flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
+        let others = self.catalog.references_to(table);
+        let others = others.filter(|(child, key)| child.oid != table && key.to == table);
+        let mut all = Vec::from_iter(own.chain(others));
+        all.sort_by_key(|(child, _)| child.oid);
+        all
     }
 
     /// Whether other transactions know a constraint already. This one may have added it.

@@ -1,7 +1,7 @@
 //! Finds the few objects that may depend on another, without binding any definition.
 //!
-//! A definition reaches an object by its name or OID. It reaches a type also through a *carrier*:
-//! a relation, routine or type that has values of it.
+//! A definition reaches an object by its [name or OID](super::words). It reaches a type also
+//! through a *carrier*: a relation, routine or type that has values of it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,38 +11,64 @@ use meridian_sql_types::Oid;
 use super::contents::Search;
 use super::operators_and_casts::Notation;
 use super::owned::Owned;
-use super::terms::{Group, Term, word, words};
-use super::{Catalog, FIRST_OID, Object, Table, UserType};
+use super::terms::{Group, Term};
+use super::words::{callable, qualified, qualifier, word, words};
+use super::{Catalog, FIRST_OID, Index, Object, Table, UserType};
 
 impl Catalog {
     /// These objects and at least all that directly depend on a part of one, in the order of OIDs.
     pub fn possible_dependents(&self, on: impl IntoIterator<Item = Oid>) -> Vec<&Arc<Object>> {
+        let on = Vec::from_iter(on);
+        let referrers = on.iter().flat_map(|oid| self.find(Term::References(*oid)));
+        let mut all = Vec::from_iter(referrers);
+        all.extend(self.possible_users(on));
+        all.sort_by_key(|object| object.oid());
+        all.dedup_by_key(|object| object.oid());
+        all
+    }
+
+    /// The same without the tables that depend only by a foreign key.
+    pub fn possible_users(&self, of: impl IntoIterator<Item = Oid>) -> Vec<&Arc<Object>> {
         let search = |term| self.contents.search(Search::of(term));
-        let (mut pending, mut found) = (Vec::from_iter(on), BTreeSet::new());
-        let (mut terms, mut partitions) = (BTreeSet::new(), Vec::new());
+        let (mut pending, mut found) = (Vec::from_iter(of), BTreeSet::new());
+        let (mut searches, mut partitions) = (BTreeSet::new(), Vec::new());
         while let Some(oid) = pending.pop() {
             let Some(carrier) = self.object(oid).filter(|_| found.insert(oid)) else {
                 continue;
             };
-            let Some(mentions) = self.mentions(carrier) else {
+            let Some((mentions, printed)) = self.mentions(carrier).zip(self.printed_mentions(carrier)) else {
                 return self.objects().collect();
             };
-            terms.extend(mentions);
+            searches.extend(mentions.into_iter().map(Search::of).chain(printed));
             pending.extend(self.converted_types(carrier));
+            if carrier.as_schema().is_some() {
+                pending.extend(search(Term::Group(Group::SchemaValues)));
+            }
             for extension in carrier.extensions() {
                 pending.extend(search(Term::UsesExtension(extension.name.clone())));
-                terms.insert(Term::Group(Group::Inverted));
+                searches.insert(Search::of(Term::Group(Group::Inverted)));
             }
-            terms.extend([Term::Uses(oid), Term::References(oid), Term::InSchema(oid)]);
+            searches.extend([Term::Uses(oid), Term::InSchema(oid)].map(Search::of));
             if carrier.as_table().is_some_and(Table::is_partitioned) {
                 partitions.extend(self.partitions(oid).into_iter().map(|table| table.oid));
-                terms.insert(Term::PendingDetach(oid));
+                searches.insert(Search::of(Term::PendingDetach(oid)));
             }
             let types = std::iter::once(oid).chain(carrier.stored_array());
             pending.extend(types.map(Term::UsesType).flat_map(search));
         }
-        found.extend(terms.into_iter().flat_map(search).chain(partitions));
+        let users = searches.into_iter().flat_map(|it| self.contents.search(it));
+        found.extend(users.chain(partitions));
         found.into_iter().filter_map(|oid| self.object(oid)).collect()
+    }
+
+    /// At least all objects whose definitions name an index of a table.
+    pub fn possible_users_of_index(&self, table: &Table, index: &Index) -> Vec<&Arc<Object>> {
+        let printed = qualified(self.schema_name(table.schema), &index.name);
+        let Some((printed, written)) = printed.zip(longest_word(&index.name)) else {
+            return self.objects().collect();
+        };
+        let terms = [printed, word(written), word(&index.oid.0.to_string())];
+        terms.into_iter().flat_map(|term| self.find(term)).collect()
     }
 
     /// At least all objects that directly depend on the extension with this OID.
@@ -52,14 +78,14 @@ impl Catalog {
             .flat_map(Owned::extensions)
             .filter(|found| found.oid == oid);
         let users = installed.flat_map(|found| self.find(Term::UsesExtension(found.name.clone())));
-        let mut all = self.possible_dependents(users.map(|object| object.oid()));
+        let mut all = self.possible_users(users.map(|object| object.oid()));
         all.extend(self.find(Term::Group(Group::Inverted)));
         all
     }
 
-    /// The tables among the possible dependents of one object.
+    /// The tables among the [possible users](Self::possible_users) of one object.
     pub fn possibly_dependent_tables(&self, on: Oid) -> impl Iterator<Item = &Table> {
-        let objects = self.possible_dependents([on]).into_iter();
+        let objects = self.possible_users([on]).into_iter();
         objects.filter_map(|object| object.as_table())
     }
 
@@ -118,11 +144,45 @@ impl Catalog {
             numbers.push(ty.0);
             numbers.extend(self.type_descriptor(ty).and_then(|found| Some(found.array?.0)));
         }
-        let longest = names
-            .into_iter()
-            .map(|name| words(name).max_by_key(|word| word.len()).map(word));
+        let longest = names.into_iter().map(|name| longest_word(name).map(word));
         longest
             .chain(numbers.iter().map(|number| Some(word(&number.to_string()))))
             .collect()
     }
+
+    /// Finds the [printed](super::words) definitions that have a name of this object or of a part
+    /// of it. `None`: any may have one.
+    fn printed_mentions(&self, object: &Object) -> Option<Vec<Search>> {
+        if object.as_schema().is_some() {
+            let schema = qualifier(object.name())?;
+            let [first, last] = [0, u64::MAX].map(|name| Term::Qualified(schema, name));
+            return Some(vec![Search::between(first, last)]);
+        }
+        let (schema, mut terms) = (object.schema(), Vec::new());
+        let mut names = match object.as_routine().and_then(|found| found.notation.as_ref()) {
+            Some(Notation::Operator(_)) => vec![(schema, "")],
+            Some(Notation::Cast(_)) => Vec::new(),
+            None => vec![(schema, object.name())],
+        };
+        names.extend(object.as_type().and_then(UserType::multirange));
+        if matches!(object, Object::Routine(_) | Object::Type(_) | Object::Enum(_)) {
+            terms.extend(
+                names
+                    .iter()
+                    .filter_map(|(_, name)| longest_word(name))
+                    .map(callable),
+            );
+        }
+        let indexes = object.as_table().into_iter().flat_map(|table| &table.indexes);
+        let named = indexes.filter(|index| !index.name.is_empty());
+        names.extend(named.map(|index| (schema, index.name.as_str())));
+        for (schema, name) in names {
+            terms.push(qualified(self.schema_name(schema), name)?);
+        }
+        Some(terms.into_iter().map(Search::of).collect())
+    }
+}
+
+fn longest_word(name: &str) -> Option<&str> {
+    words(name).max_by_key(|word| word.len())
 }

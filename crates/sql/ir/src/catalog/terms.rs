@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 
 use meridian_sql_functions::extensions;
 use meridian_sql_types::Oid;
-use meridian_sql_types::types::text::truncate_name;
 
+use super::operator_classes::OperatorClass;
 use super::owned::Owned;
 use super::routine::Support;
-use super::{FIRST_OID, Index, Object, Timing, Trigger, TypeDefinition};
+use super::words::{mentions_in, words};
+use super::{FIRST_OID, Index, IndexColumn, Object, Table, Timing, Trigger, TypeDefinition};
 
 /// The operators that can read a literal as `hstore` although nothing else has that type.
 const HSTORE_OPERATORS: [&str; 4] = ["%%", "%#", "#=", "->"];
@@ -57,8 +58,12 @@ pub(super) enum Term {
     UsesType(Oid),
     /// An extension whose types, functions or views the object may use.
     UsesExtension(String),
-    /// The hash of a word in a definition.
+    /// The hash of a [word](super::words) in a definition.
     Word(u64),
+    /// The hashes of the names before and after a dot in a definition.
+    Qualified(u64, u64),
+    /// The hash of a word that may name a routine or a type without its schema.
+    Callable(u64),
     /// A number that the object has taken from the counter.
     Number(u32),
 }
@@ -72,8 +77,10 @@ pub(super) enum Group {
     Types,
     Domains,
     Collations,
-    /// Tables with an inverted index, whose operator classes may be those of extensions.
+    /// Tables with an inverted index whose operator classes may be those of extensions.
     Inverted,
+    /// Objects that may have values of `regnamespace`, whose constants are bare names.
+    SchemaValues,
     /// Enums to which the open transaction has added labels.
     UncommittedEnums,
 }
@@ -139,7 +146,7 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
                         .then_some(Term::OwnTrigger(of.parent)),
                 );
             }
-            if table.indexes.iter().any(Index::is_inverted) {
+            if table.indexes.iter().any(|index| may_need_extension(table, index)) {
                 terms.push(Term::Group(Group::Inverted));
             }
             uses.extend(table.of_type.and_then(Oid::defining_object));
@@ -178,8 +185,12 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
         }
     }
     let mut needed = BTreeSet::from_iter(types.iter().filter_map(|ty| ty.extension()));
+    let mut has_schema_values = types
+        .iter()
+        .any(|ty| ty.element().unwrap_or(*ty) == Oid::REGNAMESPACE);
     for text in object.definitions() {
-        terms.extend(words(text).map(word));
+        terms.extend(mentions_in(object, text));
+        has_schema_values |= text.to_ascii_lowercase().contains("regnamespace");
         needed.extend(words(text).filter_map(extension_of));
         // These take bit strings, so nothing else need name the extension.
         if text.contains("<~>") || text.contains("<%>") {
@@ -189,6 +200,7 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
             needed.insert("hstore");
         }
     }
+    terms.extend(has_schema_values.then_some(Term::Group(Group::SchemaValues)));
     terms.extend(needed.into_iter().map(str::to_owned).map(Term::UsesExtension));
     let types = types.into_iter().filter(|ty| ty.0 >= FIRST_OID);
     terms.extend(types.map(|ty| Term::UsesType(ty.defining_object().unwrap_or(ty))));
@@ -196,6 +208,19 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
     terms.extend(object.numbers().into_iter().map(Term::Number));
     entries.extend(terms.into_iter().map(|term| (term, object.oid())));
     entries
+}
+
+/// False only if an index is not inverted, or all its operator classes are built in.
+fn may_need_extension(table: &Table, index: &Index) -> bool {
+    let has_built_in_default = |ty: Oid| matches!(ty, Oid::JSONB | Oid::TSVECTOR) || ty.element().is_some();
+    let is_built_in = |key: &IndexColumn| match &key.operator_class {
+        Some(name) => OperatorClass::named(index.method(), name).is_some_and(|it| it.extension.is_none()),
+        None => {
+            let column = table.column(key.column);
+            index.method() == "gin" && column.is_some_and(|column| has_built_in_default(column.ty.oid))
+        }
+    };
+    index.is_inverted() && !index.columns.iter().all(is_built_in)
 }
 
 /// The extension that has a function or view with this name, or a type with this name or OID.
@@ -215,19 +240,6 @@ fn extension_of(word: &str) -> Option<&'static str> {
     of_type
         .or_else(|| of_function(&name))
         .or_else(|| of_function(word))
-}
-
-/// The runs of letters and digits in a text, also within quotes.
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
-    let is_separator = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_';
-    text.split(is_separator).filter(|word| !word.is_empty())
-}
-
-/// The term of a word, whatever its case. The name of an array type has that of its elements.
-pub(super) fn word(word: &str) -> Term {
-    let mix =
-        |hash: u64, byte: u8| (hash ^ u64::from(byte.to_ascii_lowercase())).wrapping_mul(0x100_0000_01b3);
-    Term::Word(truncate_name(word).trim_start_matches('_').bytes().fold(0, mix))
 }
 
 impl Object {

@@ -3,8 +3,9 @@
 //! Finding those of a definition means binding it, so only objects that may matter are looked at.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use meridian_sql_ir::catalog::Object;
+use meridian_sql_ir::catalog::{Catalog, Object, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::Oid;
 
@@ -36,9 +37,17 @@ impl<'a> Graph<'a> {
     /// What depends on a target, or for a relation on one of its columns.
     pub fn dependents(&mut self, target: Target) -> Vec<Dependency> {
         if let Some(object) = self.object_of(target)
-            && self.searched.insert(object.oid())
+            && !self.searched.contains(&object.oid())
         {
-            for other in self.env.catalog.possible_dependents([object.oid()]) {
+            let catalog: &'a Catalog = &self.env.catalog;
+            let of_part = object
+                .as_table()
+                .and_then(|table| users_of_part(catalog, table, target));
+            let others = of_part.unwrap_or_else(|| {
+                self.searched.insert(object.oid());
+                catalog.possible_dependents([object.oid()])
+            });
+            for other in others {
                 self.load(other);
             }
         }
@@ -86,6 +95,32 @@ impl<'a> Graph<'a> {
                 .push(dependency);
         }
     }
+}
+
+/// At least the objects that depend on a part of a table, in the order of OIDs. `None`: any that
+/// depends on the table may.
+fn users_of_part<'c>(catalog: &'c Catalog, table: &Table, part: Target) -> Option<Vec<&'c Arc<Object>>> {
+    if table.is_partitioned() {
+        return None;
+    }
+    // Foreign keys and GROUP BY rely only on unique indexes.
+    let mut unique = table.indexes.iter().filter(|index| index.is_unique);
+    let mut users = match part {
+        Target::Index(oid) | Target::Constraint(_, oid) => {
+            match table.indexes.iter().find(|index| index.oid == oid) {
+                Some(index) if index.is_unique => return None,
+                Some(index) => catalog.possible_users_of_index(table, index),
+                None => Vec::new(),
+            }
+        }
+        Target::Column(_, id) if unique.any(|index| index.column_ids().contains(&id)) => return None,
+        Target::Column(..) => catalog.possible_users([table.oid]),
+        Target::Default(..) | Target::Trigger(..) | Target::Policy(..) | Target::Published(..) => Vec::new(),
+        Target::Object(_) | Target::Query(_) | Target::Extension(_) => return None,
+    };
+    users.extend(catalog.object(table.oid));
+    users.sort_by_key(|object| object.oid());
+    Some(users)
 }
 
 /// False only if no definition in `object` has a cast to the row type of `on`.

@@ -74,7 +74,18 @@ impl Ddl<'_> {
                 need((table.oid, ShareUpdateExclusive));
             }
             let own = table.foreign_keys.iter().map(|key| (table, key));
-            for (child, key) in own.chain(self.before.references_to(table.oid)) {
+            // A key of another table is among that table's own if anything else has changed it.
+            let now = self.catalog.table(table.oid);
+            let is_kept = |old: &Column| {
+                now.and_then(|now| now.column(old.id))
+                    .is_some_and(|new| new.ty == old.ty)
+            };
+            let unique = table.indexes.iter().filter(|index| index.is_unique);
+            let mut keyed = unique
+                .flat_map(|index| index.column_ids())
+                .filter_map(|id| table.column(id));
+            let referring = (!keyed.all(is_kept)).then(|| self.before.references_to(table.oid));
+            for (child, key) in own.chain(referring.into_iter().flatten()) {
                 if let Some(mode) = self.mode_of_key(child.oid, key) {
                     need((child.oid, mode));
                     need((key.to, mode));

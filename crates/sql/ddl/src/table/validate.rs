@@ -75,7 +75,7 @@ impl Ddl<'_> {
                 && table.storage == old.storage
                 && table.column(*id).is_some_and(|column| column.missing.is_none())
         };
-        for (child, key) in self.keys_involving(table.oid) {
+        for (child, key) in self.keys_involving(table.oid, &retyped.with_new_values) {
             if key.is_unchecked || child.is_partitioned() {
                 continue;
             }
@@ -98,7 +98,7 @@ impl Ddl<'_> {
 
     /// Refuses new types with which the two sides of a foreign key cannot be compared.
     pub(super) fn check_retyped_keys(&self, table: &Table, retyped: &Retyped) -> SqlResult<()> {
-        for (child, key) in self.keys_involving(table.oid) {
+        for (child, key) in self.keys_involving(table.oid, &retyped.columns) {
             if involves(child, key, table.oid, &retyped.columns)
                 && let Some(parent) = self.catalog.table(key.to)
             {
@@ -110,11 +110,12 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// The foreign keys from and to a table.
-    fn keys_involving(&self, table: Oid) -> Vec<(&Table, &ForeignKey)> {
+    /// The foreign keys from a table, and if any of its columns have changed, those to it.
+    fn keys_involving(&self, table: Oid, changed: &BTreeSet<u32>) -> Vec<(&Table, &ForeignKey)> {
         let own = self.catalog.table(table).into_iter();
         let own = own.flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
-        let others = self.catalog.references_to(table);
+        let others = (!changed.is_empty()).then(|| self.catalog.references_to(table));
+        let others = others.into_iter().flatten();
         let others = others.filter(|(child, key)| child.oid != table && key.to == table);
         let mut all = Vec::from_iter(own.chain(others));
         all.sort_by_key(|(child, _)| child.oid);

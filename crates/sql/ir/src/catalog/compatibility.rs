@@ -6,6 +6,8 @@
 mod columns;
 mod policies;
 
+use std::collections::BTreeSet;
+
 use meridian_sql_types::{Oid, Type};
 
 pub use self::policies::WrittenBy;
@@ -197,8 +199,12 @@ impl Catalog {
         {
             return Compatibility::Incompatible;
         }
-        let is_new = |key: &ForeignKey| self.references_to(old.oid).all(|(_, known)| known.oid != key.oid);
-        let has_new_children = later.references_to(old.oid).any(|(_, key)| is_new(key));
+        let has_new_children = || {
+            let known = BTreeSet::from_iter(self.references_to(old.oid).map(|(_, key)| key.oid));
+            later
+                .references_to(old.oid)
+                .any(|(_, key)| !known.contains(&key.oid))
+        };
         let is_alike = std::ptr::eq(old, new) || old.is_written_like(new);
         let is_freed = |(child, key): (&Table, &ForeignKey)| {
             (self.table(child.oid)).is_some_and(|known| known.frees_key(child, key.oid))
@@ -211,7 +217,7 @@ impl Catalog {
         };
         let needs_refit = |writes: TableWrites| {
             let has_rows = writes.stores_rows() || writes.removes_keys;
-            has_new_children && writes.removes_keys
+            writes.removes_keys && has_new_children()
                 || !is_alike && old.lost_columns(new).next().is_some()
                 || writes.stores_rows() && self.has_new_domain_rules(later, old, new)
                 || has_rows && !is_alike && has_new_rules(&old.for_writers(), &new.for_writers())
@@ -222,7 +228,7 @@ impl Catalog {
             Compatibility::Incompatible
         } else if writes.is_some_and(needs_refit) {
             Compatibility::NeedsRefit
-        } else if is_alike && !has_new_children && builds(old) == builds(new) {
+        } else if is_alike && builds(old) == builds(new) && !has_new_children() {
             Compatibility::Unchanged
         } else {
             Compatibility::Compatible

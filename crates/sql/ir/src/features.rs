@@ -94,6 +94,8 @@ pub enum Feature {
     Vectors,
     /// Liveness leases that are not renewed, and keepalives of publishers that are not stored.
     RestingLeases,
+    /// The record of the catalog's version says since when only temporary objects have changed.
+    TemporaryVersions,
     /// The session that uses a replication slot holds a claim instead of a lock.
     ClaimedSlots,
     /// A row that moves to another partition leaves a trace for those who wait for it.
@@ -144,7 +146,9 @@ impl Feature {
             | Self::NewerSql
             | Self::Vectors => ClusterVersion::FURTHER_OBJECTS,
             Self::RestingLeases => ClusterVersion::RESTING_LEASES,
-            Self::ClaimedSlots | Self::MovedRows | Self::PageLocks => ClusterVersion::CLAIMED_SLOTS,
+            Self::TemporaryVersions | Self::ClaimedSlots | Self::MovedRows | Self::PageLocks => {
+                ClusterVersion::CLAIMED_SLOTS
+            }
         }
     }
 

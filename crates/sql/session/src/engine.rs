@@ -78,6 +78,7 @@ mod hot_rows;
 mod imported;
 mod inlining;
 mod jobs;
+mod lagging;
 mod limits;
 mod loaded;
 mod lock_table;

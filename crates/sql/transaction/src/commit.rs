@@ -300,7 +300,7 @@ impl Commit {
         if committed.is_ok()
             && let Some(known) = &self.horizon.catalog
             && !self.checks.is_empty()
-            && !self.snapshot.has_catalog(known)
+            && !self.snapshot.has_permanent_objects_of(known)
         {
             committed = boxed(|| self.compare_publications(known)).await;
         }

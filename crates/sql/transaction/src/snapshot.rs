@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Catalog, is_current, keys};
+use meridian_sql_ir::catalog::{Catalog, is_current, is_sufficient, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, Transaction, Validation, last_key};
 use meridian_sql_types::SqlResult;
@@ -177,6 +177,11 @@ impl Snapshot {
     pub(crate) fn has_catalog(&self, catalog: &Catalog) -> bool {
         let cache = self.cache.lock();
         is_current(catalog, cache.get(&keys::catalog_version()).flatten())
+    }
+
+    pub(crate) fn has_permanent_objects_of(&self, catalog: &Catalog) -> bool {
+        let cache = self.cache.lock();
+        is_sufficient(catalog, cache.get(&keys::catalog_version()).flatten())
     }
 
     /// The keys that were read, if they are few.

@@ -254,6 +254,11 @@ impl Workspace {
         catalog.version > 0 && self.state().snapshot.has_catalog(catalog)
     }
 
+    /// Whether it has that version, or a later one in which only temporary objects differ.
+    pub fn has_permanent_objects_of(&self, catalog: &Catalog) -> bool {
+        self.state().snapshot.has_permanent_objects_of(catalog)
+    }
+
     /// Whether every change of a permanent object since the snapshot has deleted the catalog's
     /// guard key. An imported snapshot may be older than the cluster version.
     pub fn has_catalog_guard(&self) -> bool {

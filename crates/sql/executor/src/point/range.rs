@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::catalog::{is_current, keys};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{Plan, TableScan};
 use meridian_sql_ir::pushdown::found_rows;
@@ -79,12 +79,14 @@ impl RangeQuery {
     }
 
     /// Its result in a new snapshot, charged to `held`. `None`: it needs a transaction.
+    /// `is_valid` tells from the record of the catalog's version whether the plan serves.
     /// `is_layered` tells from the record of the layers whether one covers the table of a key.
     pub async fn run(
         &self,
         store: &dyn Store,
         env: &Env,
         held: &mut Held,
+        is_valid: &(dyn Fn(Option<&Bytes>) -> bool + Sync),
         is_layered: fn(Option<&Bytes>, &Bytes) -> bool,
     ) -> SqlResult<Option<Vec<Row>>> {
         let Some((scan, exprs)) = parts(&self.plan) else {
@@ -98,7 +100,7 @@ impl RangeQuery {
             .get(vec![keys::catalog_version(), keys::layers()], false)
             .await?;
         let (layers, version) = (found.pop().flatten(), found.pop().flatten());
-        if !is_current(&env.catalog, version.as_ref()) || is_layered(layers.as_ref(), &start) {
+        if !is_valid(version.as_ref()) || is_layered(layers.as_ref(), &start) {
             return Ok(None);
         }
         let mut reader = Reader {

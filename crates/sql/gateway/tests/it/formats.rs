@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use meridian_client::{KeyRange, ScanOptions};
 use meridian_sql::Oid;
-use meridian_sql::catalog::keys;
+use meridian_sql::catalog::{self, Catalog, keys};
 use meridian_sql::liveness::{AT_REST, Liveness, Stamp};
 use meridian_sql::store::{Begin, Store};
 use meridian_sql_gateway::ClientStore;
@@ -21,6 +21,7 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
 use crate::embedded::{Embedded, Layout, overwrite};
+use crate::incremental_catalog;
 use crate::waits::script::Sessions;
 
 /// All keys of SQL begin with these bytes.
@@ -613,6 +614,33 @@ async fn a_liveness_lease_at_rest_is_read() {
         other.challenge(node, 4).await.unwrap();
     }
     assert_eq!(expiry().await, 1_000 - 4 + TERM_MICROS);
+}
+
+#[tokio::test]
+async fn the_version_of_a_change_of_temporary_objects_is_read() {
+    if is_to_be_written("temporary-version") {
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+        let session = &mut incremental_catalog::node(&cluster);
+        for change in [
+            "CREATE TABLE t AS SELECT 1 AS a",
+            "CREATE TEMP TABLE x ()",
+            "DISCARD TEMP",
+        ] {
+            incremental_catalog::run(session, change).await;
+        }
+        write_fixture("temporary-version", &cluster, Vec::new()).await;
+    }
+    let (cluster, _) = load("temporary-version").await;
+    let store = ClientStore::new(cluster.store());
+    let txn = store.begin(Begin::only_reading()).await.unwrap();
+    let record = txn
+        .get(vec![keys::catalog_version()], false)
+        .await
+        .unwrap()
+        .remove(0);
+    let is_sufficient = |version: &u64| catalog::is_sufficient(&Catalog::new(*version, []), record.as_ref());
+    assert_eq!(Vec::from_iter((0..6).filter(is_sufficient)), [1, 2, 3]);
+    assert_eq!(rows(&cluster, "TABLE t").await, ["1"]);
 }
 
 /// These keys are never stored with a value, so no file can hold them.

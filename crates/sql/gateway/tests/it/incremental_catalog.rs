@@ -21,7 +21,7 @@ fn store(cluster: &Embedded) -> ClientStore {
 }
 
 /// A session on a new node.
-fn node(cluster: &Embedded) -> EngineSession {
+pub(crate) fn node(cluster: &Embedded) -> EngineSession {
     let engine = Engine::new(Arc::new(store(cluster)), Arc::new(|| 0), Options::default());
     engine.session("ann", &[]).unwrap()
 }
@@ -46,7 +46,7 @@ async fn try_run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<Strin
     result.and(session.sync().await).map(|_| rows)
 }
 
-async fn run(session: &mut EngineSession, text: &str) -> Vec<String> {
+pub(crate) async fn run(session: &mut EngineSession, text: &str) -> Vec<String> {
     let result = try_run(session, text).await;
     result.unwrap_or_else(|error| panic!("{text}: {error}"))
 }
@@ -61,7 +61,7 @@ async fn load(store: &ClientStore, known: &Arc<Catalog>) -> Arc<Catalog> {
     catalog::load(&*txn, known).await.unwrap()
 }
 
-fn lines(script: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn lines(script: &str) -> impl Iterator<Item = &str> {
     script.lines().map(str::trim).filter(|line| !line.is_empty())
 }
 
@@ -144,6 +144,21 @@ async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
             let differing = all
                 .filter(|oid| followed.object(*oid).map(Arc::as_ptr) != last.object(*oid).map(Arc::as_ptr));
             assert_eq!(followed.differences(last), BTreeSet::from_iter(differing));
+            let txn = store.begin(Begin::only_reading()).await.unwrap();
+            let record = txn
+                .get(vec![keys::catalog_version()], false)
+                .await
+                .unwrap()
+                .remove(0);
+            for old in seen
+                .iter()
+                .filter(|old| catalog::is_sufficient(old, record.as_ref()))
+            {
+                assert!(
+                    old.has_permanent_objects_of(&anew),
+                    "seed {seed}, step {step}: {text}"
+                );
+            }
             seen.push(followed);
         }
         let versions = BTreeSet::from_iter(seen.iter().map(|catalog| catalog.version));
@@ -153,6 +168,14 @@ async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
         );
     }
 }
+
+/// Their columns, aliases and strings have the names of the objects below, and depend on none.
+/// `#` stands for a number.
+const LOOKALIKES: &str = "
+    CREATE TABLE t# (id serial PRIMARY KEY, n int CHECK (n > 0) REFERENCES t0, t int CHECK (t > 0),
+        mood text DEFAULT 't i v mv s z f h humour pair positive label operator home tagged', j jsonb);
+    CREATE INDEX ON t# USING gin (j);
+    CREATE VIEW v# AS SELECT other.t AS i, other.mood AS humour, 'z' AS s FROM t# AS other";
 
 const ABOUT_ONE_OBJECT: &str = "
     CREATE SCHEMA s
@@ -232,6 +255,9 @@ const ABOUT_ONE_OBJECT: &str = "
     DROP FUNCTION h CASCADE
     DROP SCHEMA z CASCADE
     DROP TYPE humour, pair, positive CASCADE
+    ALTER TABLE t ADD FOREIGN KEY (n) REFERENCES kept
+    ALTER TABLE t RENAME TO v
+    ALTER TABLE v RENAME TO t
     DROP TABLE t";
 
 #[tokio::test]
@@ -241,8 +267,7 @@ async fn statements_about_one_object_visit_no_others_on_any_node() {
         let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         let (mut here, mut there) = (node(&cluster), node(&cluster));
         for number in 0..tables {
-            let columns = "id serial PRIMARY KEY, n int CHECK (n > 0) REFERENCES t0";
-            run(&mut here, &format!("CREATE TABLE t{number} ({columns})")).await;
+            run(&mut here, &LOOKALIKES.replace('#', &number.to_string())).await;
         }
         run(&mut here, "CREATE TABLE kept (id int PRIMARY KEY)").await;
         run(&mut there, "TABLE kept").await;
@@ -261,6 +286,35 @@ async fn statements_about_one_object_visit_no_others_on_any_node() {
             .zip(&many)
             .filter(|(few, many)| many.1 > few.1 || many.2 > few.2),
     );
+    assert!(growing.is_empty(), "{growing:#?}");
+}
+
+const BESIDE_FOREIGN_KEYS: &str = "
+    ALTER TABLE hub ADD c int DEFAULT 1 CHECK (c > 0)
+    CREATE INDEX i ON hub (c)
+    DROP INDEX i
+    ALTER TABLE hub DROP CONSTRAINT hub_c_check
+    ALTER TABLE hub RENAME c TO d
+    ALTER TABLE hub RENAME TO center
+    ALTER TABLE center RENAME TO hub
+    ALTER TABLE hub DROP d";
+
+#[tokio::test]
+async fn a_change_that_concerns_no_foreign_key_visits_no_referring_table() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let session = &mut node(&cluster);
+    run(session, "CREATE TABLE hub (id int PRIMARY KEY)").await;
+    let mut counts = [Vec::new(), Vec::new()];
+    for (numbers, counts) in [0..3, 3..20].into_iter().zip(&mut counts) {
+        for number in numbers {
+            run(session, &format!("CREATE TABLE t{number} (n int REFERENCES hub)")).await;
+        }
+        for text in lines(BESIDE_FOREIGN_KEYS) {
+            counts.push((text, visits(session, text).await));
+        }
+    }
+    let [few, many] = counts;
+    let growing = Vec::from_iter(few.iter().zip(&many).filter(|(few, many)| many.1 > few.1));
     assert!(growing.is_empty(), "{growing:#?}");
 }
 
@@ -421,13 +475,92 @@ async fn the_index_finds_dependents_that_do_not_name_what_they_need() {
         CREATE POLICY p ON literals USING (EXISTS (TABLE v));
         CREATE PROCEDURE fill() BEGIN ATOMIC INSERT INTO checked VALUES (1); END"#;
     run(&mut session, schema).await;
-    let needed = run(&mut session, "SELECT DISTINCT refobjid::int8 FROM pg_depend").await;
+    compare_with_exhaustive_search(&mut session).await;
+}
+
+/// Looks up the dependents of each object, and finds them again among all dependencies.
+async fn compare_with_exhaustive_search(session: &mut EngineSession) {
+    let all = run(session, "SELECT refobjid::int8, * FROM pg_depend").await;
+    let needed = BTreeSet::from_iter(all.iter().filter_map(|row| row.split(['(', ')']).nth(1)));
     assert!(needed.len() > 12, "{needed:?}");
-    for row in needed {
-        let oid = row.trim_start_matches("[Int8(").trim_end_matches(")]");
-        let by = |column| format!("SELECT * FROM pg_depend WHERE {column} = '{oid}'");
-        let filtered = run(&mut session, &by("refobjid::int8 + 0")).await;
-        assert_eq!(run(&mut session, &by("refobjid")).await, filtered);
+    for oid in needed {
+        let lookup = format!("SELECT refobjid::int8, * FROM pg_depend WHERE refobjid = '{oid}'");
+        let start = format!("[Int8({oid})");
+        let filtered = Vec::from_iter(all.iter().filter(|row| row.starts_with(&start)).cloned());
+        assert_eq!(run(session, &lookup).await, filtered);
+    }
+}
+
+/// Objects in the schema `@`, whose names begin with `#`.
+const NAMED: &str = r##"
+    CREATE SCHEMA "@"; SET search_path = "@", public;
+    CREATE TABLE "#t" (id int PRIMARY KEY, n int); CREATE INDEX "#i" ON "#t" (n); CREATE SEQUENCE "#q";
+    CREATE TYPE "#e" AS ENUM ('a'); CREATE DOMAIN "#d" AS int; CREATE TYPE "#r" AS RANGE (subtype = int);
+    CREATE FUNCTION "#f"(a int) RETURNS int IMMUTABLE RETURN a; CREATE COLLATION "#c" FROM "C";
+    CREATE AGGREGATE "#a"(int) (sfunc = int4pl, stype = int);
+    CREATE OPERATOR !! (rightarg = int, function = "#f")"##;
+
+/// The ways in which an expression reaches them. `%` stands for `#` within an array.
+const REFERENCES: &str = r##"
+    $$"#t"$$::regclass
+    $$"#i"$$::regclass
+    nextval($$"#q"$$)
+    $$"#t"$$::regtype
+    $$"#e"[]$$::regtype
+    $$"#f"$$::regproc
+    $$"#f"(int)$$::regprocedure
+    $$"@"$$::regnamespace
+    $${"\"%t\"",pg_class}$$::regclass[]
+    $${int4,"\"%e\""}$$::regtype[]
+    $${"\"%f\""}$$::regproc[]
+    NULL::"#t"
+    'a'::"#e"
+    1::"#d"
+    "#r"(1, 2)
+    "#f"(1)
+    !! 1
+    'a' COLLATE "#c"
+    (SELECT n FROM "#t")
+    (SELECT "#a"(1))"##;
+
+/// The definitions that can hold an expression `?`. `#` stands for a number.
+const HOLDERS: [&str; 4] = [
+    "CREATE VIEW public.v# AS SELECT (?) IS NULL AS b",
+    "CREATE FUNCTION public.f#() RETURNS bool RETURN (?) IS NULL",
+    "CREATE PROCEDURE public.p#() BEGIN ATOMIC DELETE FROM public.log WHERE (?) IS NULL; END",
+    "CREATE TABLE public.t# (b bool DEFAULT ((?) IS NULL))",
+];
+
+#[tokio::test]
+async fn the_index_finds_each_kind_of_reference_to_any_name() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    for (schema, prefix) in [("s", "x"), ("My.Schema", "a b."), ("it's \"", "\"'\\ü-")] {
+        cluster.clear().await;
+        let session = &mut node(&cluster);
+        let [schema, prefix] = [schema, prefix].map(|name| name.replace('"', "\"\""));
+        let in_array = prefix.replace('\\', "\\\\").replace('"', "\\\"");
+        let named = |text: &str| {
+            text.replace('@', &schema)
+                .replace('#', &prefix)
+                .replace('%', &in_array)
+        };
+        run(session, "CREATE TABLE log (n int)").await;
+        run(session, &named(NAMED)).await;
+        for (number, reference) in lines(REFERENCES).enumerate() {
+            // A default can have no subquery.
+            let count = HOLDERS.len() - usize::from(reference.contains("SELECT"));
+            for holder in &HOLDERS[..count] {
+                let holder = holder.replace('#', &number.to_string());
+                run(session, &holder.replace('?', &named(reference))).await;
+            }
+        }
+        let carried = r#"CREATE TABLE public.places (at regnamespace); CREATE FUNCTION public.bare() RETURNS int RETURN 1;
+            CREATE VIEW public.carried AS SELECT coalesce(at, $$"@"$$) IS NULL AS b FROM places;
+            CREATE TABLE public.mixed (a regproc[] DEFAULT '{now, bare}')"#;
+        run(session, &named(carried)).await;
+        compare_with_exhaustive_search(session).await;
+        let refused = try_run(session, &named(r##"DROP INDEX "#i""##)).await;
+        assert_eq!(refused.unwrap_err().code, "2BP01");
     }
 }
 

@@ -72,6 +72,7 @@ mod statements;
 mod statistics;
 mod subscriptions;
 mod system_keys;
+mod temporary_tables;
 mod time_zones;
 mod two_nodes;
 mod unicode;

@@ -145,6 +145,16 @@ impl Basis {
         holds
     }
 
+    /// False only if no read has found a temporary object or schema. It must hold for the catalog.
+    pub fn may_have_temporary_objects(&self, catalog: &Catalog) -> bool {
+        let Reads {
+            objects, searches, ..
+        } = &self.reads;
+        let found = objects.keys().chain(searches.values().flatten());
+        let mut found = found.filter_map(|oid| catalog.object(*oid));
+        self.reads.is_incomplete || found.any(|object| catalog.is_temporary_schema(object.schema()))
+    }
+
     /// How many descriptors and entries of the index were visited.
     pub fn visits(&self) -> usize {
         self.reads.count

@@ -1,6 +1,6 @@
 //! Reads the catalog, and stores changes of it.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +15,8 @@ use crate::store::{Scan, Transaction, read_range};
 /// The format of everything that the engine stores: descriptors, keys and rows. It stands behind
 /// the version of the catalog. Code for older formats must stay.
 const FORMAT: u32 = 1;
+/// A catalog that lacks more versions is read anew, while the change log still has all of them.
+const MAX_LAG: u64 = 64;
 
 /// The catalog as a process last read it.
 pub type Loaded = Arc<Catalog>;
@@ -22,6 +24,12 @@ pub type Loaded = Arc<Catalog>;
 /// Whether `known` is the catalog with this record of its version.
 pub fn is_current(known: &Catalog, record: Option<impl AsRef<[u8]>>) -> bool {
     record.is_some_and(|record| catalog_version(record.as_ref()) == Ok(known.version))
+}
+
+/// Whether it is that one, or differs from it only by a few changes of temporary objects.
+pub fn is_sufficient(known: &Catalog, record: Option<impl AsRef<[u8]>>) -> bool {
+    let alike = record.and_then(|record| alike_versions(record.as_ref()).ok());
+    alike.is_some_and(|alike| alike.contains(&known.version) && alike.end() - known.version <= MAX_LAG)
 }
 
 /// The catalog in the transaction's snapshot. Reads only its version if `known` is still the
@@ -203,6 +211,24 @@ pub fn version_record(version: u64) -> Bytes {
         .into()
 }
 
+/// The same for a commit that changes only temporary objects of `before`, the catalog of the
+/// snapshot. The record ends with the first version that has the same permanent objects.
+pub async fn temporary_version_record(
+    committed: &dyn Transaction,
+    before: &Catalog,
+    version: u64,
+) -> SqlResult<Bytes> {
+    let found = committed.get(vec![keys::catalog_version()], false).await?;
+    let alike = found.into_iter().flatten().next();
+    let alike = alike.map(|record| alike_versions(&record)).transpose()?;
+    let Some(alike) = alike.filter(|alike| *alike.end() == before.version) else {
+        return Ok(version_record(version));
+    };
+    Ok([&version_record(version)[..], &alike.start().to_be_bytes()]
+        .concat()
+        .into())
+}
+
 /// Takes `count` numbers for new objects, none of them below `least`. Also returns whether the
 /// catalog has a version. Until then, programs other than SQL may change the counter.
 pub async fn take_numbers(txn: &dyn Transaction, count: u32, least: u32) -> SqlResult<(Range<u32>, bool)> {
@@ -250,16 +276,23 @@ pub(super) async fn check_unused(txn: &dyn Transaction) -> SqlResult<()> {
 
 /// The version of the catalog, if this program can read its format.
 fn catalog_version(bytes: &[u8]) -> SqlResult<u64> {
+    alike_versions(bytes).map(|alike| *alike.end())
+}
+
+/// The versions up to that one which have the same permanent objects.
+fn alike_versions(bytes: &[u8]) -> SqlResult<RangeInclusive<u64>> {
     let wrong = || damaged("its version has the wrong length");
-    let (version, format) = bytes.split_at_checked(8).ok_or_else(wrong)?;
-    let format = u32::from_be_bytes(format.try_into().map_err(|_| wrong())?);
+    let (version, rest) = bytes.split_at_checked(8).ok_or_else(wrong)?;
+    let (format, first) = rest.split_first_chunk::<4>().ok_or_else(wrong)?;
+    let format = u32::from_be_bytes(*format);
     if format != FORMAT {
         let what =
             format!("the tables of this cluster have format {format}, and this program knows {FORMAT}");
         return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
             .hint("Use the version of Meridian that has written them, or a later one."));
     }
-    number(version)
+    let first = if first.is_empty() { version } else { first };
+    Ok(number(first)?..=number(version)?)
 }
 
 fn number(bytes: &[u8]) -> SqlResult<u64> {

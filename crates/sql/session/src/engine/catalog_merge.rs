@@ -14,7 +14,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_pg_catalog::dependencies::needed_objects;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::Refusal;
-use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::locks::CHUNK;
 use super::transaction::TransactionState;
@@ -138,14 +138,17 @@ impl TransactionState {
         Ok(())
     }
 
+    /// Whether it changes roles or the database, which needs a version even without a descriptor.
+    async fn changes_shared_records(&self) -> SqlResult<bool> {
+        let has_stored_version = self.workspace.usage(&keys::catalog_version()).await?.is_written;
+        Ok(has_stored_version || !self.catalog.surveys.is_empty())
+    }
+
     /// Before the commit: a transaction that has only created objects and dropped them again, as
     /// with ON COMMIT DROP, returns to the committed catalog. No other session learns of them.
     /// Any other takes the next version, because each version uses a slot of the change log.
     pub(super) async fn choose_catalog_version(&mut self) -> SqlResult<()> {
-        // Changes of roles and of the database need a new version even without a descriptor.
-        let has_stored_version = self.workspace.usage(&keys::catalog_version()).await?.is_written;
-        let needs_version =
-            has_stored_version || !self.catalog.surveys.is_empty() || !self.merged_objects.is_empty();
+        let needs_version = self.changes_shared_records().await? || !self.merged_objects.is_empty();
         if !needs_version && self.catalog.differences(&self.before).is_empty() {
             self.catalog = self.before.clone();
         } else if self.catalog.version > self.before.version + 1 {
@@ -157,12 +160,24 @@ impl TransactionState {
     /// Tells other nodes what the transaction has changed. These writes belong to one attempt to
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
+        // Its version would be one that others have taken.
+        if self.lags {
+            return Err(SqlError::internal("a schema change has missed temporary objects"));
+        }
         self.store_merged_objects().await?;
         self.workspace.declare_catalog(&self.before, &self.catalog);
-        let record = catalog::version_record(self.catalog.version);
+        let keeps_permanent = self.catalog.has_permanent_objects_of(&self.before);
+        let (version, committed) = (self.catalog.version, self.workspace.committed());
+        let record = match keeps_permanent
+            && Feature::TemporaryVersions.is_enabled(&*self.txn)
+            && !self.changes_shared_records().await?
+        {
+            true => catalog::temporary_version_record(&committed, &self.before, version).await?,
+            false => catalog::version_record(version),
+        };
         self.txn.put(keys::catalog_version(), record).await?;
         // At every cluster version, because that may rise before the commit.
-        if !self.catalog.has_permanent_objects_of(&self.before) {
+        if !keeps_permanent {
             self.txn.delete(keys::catalog_guard()).await?;
         }
         let versions = self.before.version..self.catalog.version;

@@ -3,12 +3,14 @@
 //! | module | purpose |
 //! |---|---|
 //! | `cache` | the plans of a statement, and their validity |
+//! | `catalog_reads` | whether a plan looks at the catalog while it runs |
 //! | `later_locks` | whether a statement can ask for a lock after a write |
 //! | `presumed` | binds a text statement once, without a snapshot |
 //! | `literals`, `templates` | lets texts that differ in their literals share plans |
 //! | `shared`, `eviction` | keeps templates for all sessions, within bounds |
 
 mod cache;
+mod catalog_reads;
 mod eviction;
 mod later_locks;
 mod literals;
@@ -125,6 +127,8 @@ pub(super) struct Properties {
     pub(super) may_lock_later: bool,
     /// Whether it calls a procedure that may end transactions.
     pub(super) may_commit: bool,
+    /// Whether its run may look at objects that its planning has not read.
+    pub(super) may_read_catalog: bool,
     /// About the memory of one of its plans.
     pub(super) bytes: usize,
 }
@@ -244,6 +248,7 @@ impl Properties {
             is_foreseeable,
             may_lock_later: writes && later_locks::are_possible(plan, catalog),
             may_commit,
+            may_read_catalog: true,
             bytes,
         }
     }
@@ -279,6 +284,9 @@ impl Bound {
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
             query = binder.shown_query(query)?;
             binder.show_columns(&mut columns);
+        }
+        if to == Destination::Client && matches!(body, Plannable::Dml(_)) {
+            properties.may_read_catalog = catalog_reads::are_possible(&query.plan, catalog);
         }
         if to == Destination::RoutineCursor && properties.command == Command::Select {
             properties.cursor = Some(CursorPlan::of_query(&mut query, binder));

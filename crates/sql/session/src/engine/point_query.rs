@@ -2,8 +2,8 @@
 //!
 //! A query must use the catalog of its snapshot. Nearly always that is the one that this process
 //! knows. So a query that is alone and has a plan for it reads its rows together with the version
-//! of the catalog, in one step. If the version is another one, or its table has a layer, the query
-//! runs in a transaction.
+//! of the catalog, in one step. If the query could tell that version from the known one, or its
+//! table has a layer, it runs in a transaction.
 //!
 //! In the same way, a transaction prefetches the rows of its first statement together with the
 //! version, and under READ COMMITTED those of each statement.
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::point::{self, Evaluated, PointQuery, RangeQuery};
-use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::catalog::{Catalog, is_current, is_sufficient, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_pg_catalog::named_relations;
@@ -141,11 +141,17 @@ impl EngineSession {
             return Ok(None);
         };
         note_plan(prepared, &planned);
+        let is_valid = |version: Option<&Bytes>| {
+            is_current(&env.catalog, version)
+                || is_sufficient(&env.catalog, version)
+                    && planned.ignores_temporary_objects(&env.catalog, &env.context)
+        };
         if let Some(query) = planned.as_range_query() {
             // The job `statistics` must follow its table.
             self.engine.jobs.wake_for_transaction();
             let mut held = self.engine.memory_in(&self.context.memory).hold();
-            let rows = Box::pin(query.run(&*self.engine.store, &env, &mut held, is_layered)).await?;
+            let rows =
+                Box::pin(query.run(&*self.engine.store, &env, &mut held, &is_valid, is_layered)).await?;
             return Ok(rows.map(|rows| self.ready_rows(rows, Some(held))));
         }
         let query = planned.as_point_query();
@@ -158,10 +164,7 @@ impl EngineSession {
             if query.reads() > 1 && needed.len() > point::MAX_KEYS {
                 break;
             }
-            if !snapshot
-                .extend(&needed, &*self.engine.store, &env.catalog)
-                .await?
-            {
+            if !snapshot.extend(&needed, &*self.engine.store, &is_valid).await? {
                 break;
             }
             match query.evaluate(&needed, first, &snapshot.values, &env) {

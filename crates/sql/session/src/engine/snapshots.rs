@@ -29,14 +29,19 @@ pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>, usize)>);
 impl Engine {
     /// Takes a new snapshot. Returns `false` if the transaction's schema changes do not fit with
     /// those in it. The transaction can then only be replayed.
-    pub(super) async fn refresh(&self, open: &mut TransactionState) -> SqlResult<bool> {
+    async fn refresh(&self, open: &mut TransactionState, may_lag: bool) -> SqlResult<bool> {
         let min_start = open.scope.held.take_outdated().unwrap_or_default();
-        (open.locked, open.is_refreshing) = (open.locks.all(), true);
+        (open.locked, open.is_refreshing, open.lags) = (open.locks.all(), true, false);
         open.workspace.refresh(min_start).await?;
-        let latest = self
-            .load_catalog(&open.workspace.committed(), &open.before)
-            .await?;
-        open.is_refreshing = !open.follow_catalog(&latest);
+        let (latest, lags) = match may_lag {
+            true => self.sufficient_catalog(&open.workspace, &open.before).await?,
+            false => (
+                self.load_catalog(&open.workspace.committed(), &open.before)
+                    .await?,
+                false,
+            ),
+        };
+        (open.is_refreshing, open.lags) = (!open.follow_catalog(&latest), lags);
         open.has_fresh_snapshot = open.begin.at.is_none();
         Ok(!open.is_refreshing)
     }
@@ -89,7 +94,8 @@ impl EngineSession {
         if !open.is_refreshing && (!open.is_read_committed() || is_broken(Rule::StatementSnapshot)) {
             return Ok(());
         }
-        if Box::pin(self.refresh()).await? && self.context.roles.committed().is_some() {
+        let may_lag = self.may_lag();
+        if Box::pin(self.refresh_with(may_lag)).await? && self.context.roles.committed().is_some() {
             Box::pin(self.merge_newer_roles()).await;
         }
         Ok(())
@@ -97,6 +103,11 @@ impl EngineSession {
 
     /// Takes a new snapshot, unless a large result is still being read from this one.
     pub(super) async fn refresh(&mut self) -> SqlResult<bool> {
+        self.refresh_with(false).await
+    }
+
+    /// `may_lag`: its catalog [need not be exact](super::lagging).
+    async fn refresh_with(&mut self, may_lag: bool) -> SqlResult<bool> {
         if self.has_portals() {
             self.read_ahead().await;
         }
@@ -106,7 +117,7 @@ impl EngineSession {
         let Some(open) = &mut self.open else {
             return Ok(false);
         };
-        if self.engine.refresh(open).await? {
+        if self.engine.refresh(open, may_lag).await? {
             if open.needs_refit() {
                 Box::pin(self.refit_entries()).await?;
                 Box::pin(self.record_earlier_rows()).await?;

@@ -115,6 +115,9 @@ impl EngineSession {
             // The cursor was checked when it was opened, but its functions run statements.
             self.follow_privileges().await?;
         }
+        if self.lags() && takes_snapshot(tree) && !matches!(tree, ast::Statement::Dml(_)) {
+            Box::pin(self.catch_up()).await?;
+        }
         match tree {
             ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params).await,
             // Boxed, because every query would otherwise allocate and move their large futures.
@@ -226,6 +229,9 @@ impl EngineSession {
             let inserted = body.inserted_table().filter(|_| prefetches_epochs);
             let expected = self.expected(prepared, &params, inserted);
             self.begin_transaction(expected).await?;
+        }
+        if self.lags() && !self.ignores_temporary_objects(prepared) {
+            Box::pin(self.catch_up()).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (self.block.group.values(), 0, Contender::default());
         let is_autocommit = self.block.is_autocommit();

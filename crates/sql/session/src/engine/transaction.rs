@@ -65,6 +65,8 @@ pub(super) struct TransactionState {
     pub(super) catalog: Arc<Catalog>,
     /// The committed catalog of its snapshot.
     pub(super) before: Arc<Catalog>,
+    /// Whether that [lacks](super::lagging) changes of temporary objects.
+    pub(super) lags: bool,
     pub(super) followed: Followed,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
@@ -152,15 +154,12 @@ impl Engine {
             self.releases.clone(),
         ));
         let held = Arc::new(locks.new_holder());
-        self.open_for(
-            begin,
-            &locks,
-            held,
-            self.budget.clone(),
-            Arc::default(),
-            Vec::new(),
-        )
-        .await
+        let budget = self.budget.clone();
+        let mut open = self
+            .open_for(begin, &locks, held, budget, Arc::default(), Vec::new())
+            .await?;
+        self.catch_up(&mut open).await?;
+        Ok(open)
     }
 
     /// Reads keys in a snapshot of its own.
@@ -190,6 +189,7 @@ impl Engine {
                 expected,
             )
             .await?;
+        self.catch_up(&mut open).await?;
         open.concurrency = old.concurrency;
         open.sequences = old.sequences.clone();
         open.trigger_effects.clone_from(&old.trigger_effects);
@@ -201,7 +201,7 @@ impl Engine {
     }
 
     /// Begins a transaction of a session, which has these advisory locks. `expected`: the keys that
-    /// it will probably read.
+    /// it will probably read. Its catalog may [lag](super::lagging).
     pub(super) async fn open_for(
         &self,
         begin: Begin,
@@ -218,9 +218,9 @@ impl Engine {
             .transactions
             .begin_within(budget.clone(), begin, expected)
             .await?;
-        let catalog = match workspace.has_catalog(&earlier) {
-            true => earlier,
-            false => Box::pin(self.load_catalog(&workspace.committed(), &earlier)).await?,
+        let (catalog, lags) = match workspace.has_catalog(&earlier) {
+            true => (earlier, false),
+            false => Box::pin(self.sufficient_catalog(&workspace, &earlier)).await?,
         };
         let statistics = Arc::new(TransactionStatistics::new(
             self.statistics.clone(),
@@ -238,6 +238,7 @@ impl Engine {
             workspace,
             begin,
             before: catalog.clone(),
+            lags,
             followed: Followed::new(self),
             catalog,
             scope: Arc::new(TransactionScope::new(held)),

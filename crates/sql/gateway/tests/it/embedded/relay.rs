@@ -49,6 +49,8 @@ pub struct Requests {
     pub commits: u64,
     /// Reads without a transaction.
     pub reads: u64,
+    /// Reads of keys or ranges in a transaction.
+    pub gets: u64,
     pub outcomes: u64,
     /// The earliest snapshot that the last transaction with such a limit has accepted.
     pub min_start: u64,
@@ -291,6 +293,7 @@ impl Session {
                 }
             }
             Some(Op::Execute(_)) => state.requests.reads += 1,
+            Some(Op::Get(_) | Op::BatchGet(_) | Op::Scan(_)) => state.requests.gets += 1,
             Some(Op::Outcome(_)) => {
                 state.requests.outcomes += 1;
                 if state.hides_outcomes {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::presumed::Presumed;
 use super::shared::{SharedTemplates, Templates};
-use super::{Plannable, StatementPlan};
+use super::{Plannable, Properties, StatementPlan};
 use crate::engine::client::{EngineSession, search_path_of};
 use crate::engine::frame::Frame;
 use crate::engine::removers::note_targets;
@@ -57,6 +57,21 @@ impl Validity {
             && self.holds_in(catalog)
     }
 
+    /// Whether it holds for a statement with these properties, whichever temporary objects other
+    /// sessions have created, changed or dropped since this catalog.
+    pub(super) fn ignores_temporary_objects(
+        &self,
+        properties: &Properties,
+        catalog: &Arc<Catalog>,
+        context: &Context,
+    ) -> bool {
+        let mut all = std::iter::successors(Some(self), |validity| validity.binding.as_deref());
+        !properties.may_read_catalog
+            && context.temporary_schema.is_none()
+            && self.holds(catalog, context)
+            && !all.any(|validity| validity.basis.may_have_temporary_objects(catalog))
+    }
+
     fn holds_in(&self, catalog: &Arc<Catalog>) -> bool {
         self.basis.holds(catalog)
             && self
@@ -71,6 +86,16 @@ impl StatementPlan {
         self.validity
             .as_ref()
             .is_some_and(|validity| validity.holds(catalog, context))
+    }
+
+    /// See [`Validity::ignores_temporary_objects`].
+    pub(in crate::engine) fn ignores_temporary_objects(
+        &self,
+        catalog: &Arc<Catalog>,
+        context: &Context,
+    ) -> bool {
+        let validity = self.validity.as_ref();
+        validity.is_some_and(|it| it.ignores_temporary_objects(&self.properties, catalog, context))
     }
 
     /// Whether it can serve the frame's statement with some values of the parameters.

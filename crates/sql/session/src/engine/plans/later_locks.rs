@@ -34,7 +34,7 @@ fn may_lock(node: &Expr) -> bool {
     }
 }
 
-fn events(operation: &Operation) -> &'static [Event] {
+pub(super) fn events(operation: &Operation) -> &'static [Event] {
     match operation {
         Operation::Insert { conflict, .. } if conflict.as_ref().is_some_and(|it| it.update.is_some()) => {
             &[Event::Insert, Event::Update]

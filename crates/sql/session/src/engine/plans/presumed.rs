@@ -223,6 +223,23 @@ impl EngineSession {
         }
     }
 
+    /// Whether a statement is bound already, and may run while its transaction
+    /// [lags](crate::engine::lagging).
+    pub(in crate::engine) fn ignores_temporary_objects(&self, prepared: &Arc<Prepared>) -> bool {
+        let Some(open) = &self.open else { return false };
+        let (catalog, context) = (&open.catalog, &*self.context);
+        let Some(presumed) = self.plans.presumed.as_ref().filter(|it| it.is_of(prepared)) else {
+            let ignores = |plan: &StatementPlan| plan.ignores_temporary_objects(catalog, context);
+            return self.cached_plan(prepared, catalog, ignores).is_some();
+        };
+        let bound = match &presumed.source {
+            Source::Own(bound) => bound.as_deref(),
+            Source::Template(template, _) => Some(&template.bound),
+        };
+        bound
+            .is_some_and(|it| (presumed.validity).ignores_temporary_objects(&it.properties, catalog, context))
+    }
+
     /// Takes an execution back if its error may be due to a wrong presumption, and then returns
     /// `true`. Its transaction stays open, so that the next description has its catalog.
     pub(in crate::engine) fn takes_back(&mut self, error: &SqlError) -> bool {

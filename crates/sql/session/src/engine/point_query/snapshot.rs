@@ -1,7 +1,7 @@
 //! Keeps the reads of a point query in one snapshot.
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Catalog, is_current, keys};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::Store;
 use meridian_sql_transaction::covers_any;
 use meridian_sql_types::SqlResult;
@@ -17,11 +17,12 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// Gets the values of `needed`, which begins with the keys of the last call. If the store
     /// cannot add the others, it reads all in a new snapshot. `false`: they need a transaction.
+    /// `is_valid` tells from the record of the catalog's version whether the plan serves.
     pub(super) async fn extend(
         &mut self,
         needed: &[Bytes],
         store: &dyn Store,
-        catalog: &Catalog,
+        is_valid: &(dyn Fn(Option<&Bytes>) -> bool + Sync),
     ) -> SqlResult<bool> {
         if self.at.is_some()
             && let Some(further) = needed.get(self.values.len()..)
@@ -35,7 +36,7 @@ impl Snapshot {
             let Some(mut found) = store.read(wanted, None).await? else {
                 return Ok(false);
             };
-            if !is_current(catalog, found.values.pop().flatten().as_ref()) {
+            if !is_valid(found.values.pop().flatten().as_ref()) {
                 return Ok(false);
             }
             self.layers = found.values.pop().flatten();
@@ -66,13 +67,7 @@ mod tests {
         fn read(&self, wanted: Vec<Bytes>, at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
             let is_possible = at.is_none() || !wanted.contains(&Bytes::from("far"));
             let number = at.unwrap_or_else(|| self.0.fetch_add(1, Relaxed));
-            let value = |key: Bytes| {
-                if key == keys::catalog_version() {
-                    // Version 0, in format 1.
-                    return Some(Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]));
-                }
-                (key != keys::layers()).then(|| Bytes::from(number.to_string()))
-            };
+            let value = |key: Bytes| (key != keys::layers()).then(|| Bytes::from(number.to_string()));
             let (values, at) = (wanted.into_iter().map(value).collect(), Some(number));
             ready(Ok(is_possible.then_some(Found { values, at }))).boxed()
         }
@@ -80,11 +75,11 @@ mod tests {
 
     #[test]
     fn further_keys_come_from_the_same_snapshot_or_all_from_a_new_one() {
-        let (store, catalog) = (Numbering(AtomicU64::new(1)), Catalog::default());
+        let store = Numbering(AtomicU64::new(1));
         let (mut snapshot, mut needed) = (Snapshot::default(), Vec::new());
         for (key, number) in [("a", "1"), ("b", "1"), ("far", "2"), ("c", "2")] {
             needed.push(Bytes::from(key));
-            let extended = snapshot.extend(&needed, &store, &catalog).now_or_never();
+            let extended = snapshot.extend(&needed, &store, &|_| true).now_or_never();
             assert_eq!(extended, Some(Ok(true)));
             assert_eq!(snapshot.values, vec![Some(Bytes::from(number)); needed.len()]);
         }

@@ -513,6 +513,7 @@ const REFERENCES: &str = r##"
     $${"\"%t\"",pg_class}$$::regclass[]
     $${int4,"\"%e\""}$$::regtype[]
     $${"\"%f\""}$$::regproc[]
+    $${0, log}$$::regtype[]
     NULL::"#t"
     'a'::"#e"
     1::"#d"

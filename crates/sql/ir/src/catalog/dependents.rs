@@ -12,7 +12,7 @@ use super::contents::Search;
 use super::operators_and_casts::Notation;
 use super::owned::Owned;
 use super::terms::{Group, Term};
-use super::words::{callable, qualified, qualifier, word, words};
+use super::words::{qualified, qualifier, word, words};
 use super::{Catalog, FIRST_OID, Index, Object, Table, UserType};
 
 impl Catalog {
@@ -158,28 +158,18 @@ impl Catalog {
             let [first, last] = [0, u64::MAX].map(|name| Term::Qualified(schema, name));
             return Some(vec![Search::between(first, last)]);
         }
-        let (schema, mut terms) = (object.schema(), Vec::new());
+        let schema = object.schema();
         let mut names = match object.as_routine().and_then(|found| found.notation.as_ref()) {
             Some(Notation::Operator(_)) => vec![(schema, "")],
             Some(Notation::Cast(_)) => Vec::new(),
             None => vec![(schema, object.name())],
         };
         names.extend(object.as_type().and_then(UserType::multirange));
-        if matches!(object, Object::Routine(_) | Object::Type(_) | Object::Enum(_)) {
-            terms.extend(
-                names
-                    .iter()
-                    .filter_map(|(_, name)| longest_word(name))
-                    .map(callable),
-            );
-        }
         let indexes = object.as_table().into_iter().flat_map(|table| &table.indexes);
         let named = indexes.filter(|index| !index.name.is_empty());
         names.extend(named.map(|index| (schema, index.name.as_str())));
-        for (schema, name) in names {
-            terms.push(qualified(self.schema_name(schema), name)?);
-        }
-        Some(terms.into_iter().map(Search::of).collect())
+        let search = |(schema, name)| qualified(self.schema_name(schema), name).map(Search::of);
+        names.into_iter().map(search).collect()
     }
 }
 

@@ -62,8 +62,6 @@ pub(super) enum Term {
     Word(u64),
     /// The hashes of the names before and after a dot in a definition.
     Qualified(u64, u64),
-    /// The hash of a word that may name a routine or a type without its schema.
-    Callable(u64),
     /// A number that the object has taken from the counter.
     Number(u32),
 }

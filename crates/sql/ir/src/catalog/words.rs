@@ -7,7 +7,8 @@
 //! |---|---|---|
 //! | any object | `schema.name`, also in a constant such as a `regtype` | [`Term::Qualified`] |
 //! | a relation | its OID in a `regclass` constant | [`Term::Word`] |
-//! | a routine or a type | `name(`, or an element of a `regproc[]` constant | [`Term::Callable`] |
+//! | a routine or a type | `name(` | [`Term::Word`] |
+//! | any object | an element of an array constant, in any form | [`Term::Word`] |
 //! | a schema | a `regnamespace` constant | none: its type has a carrier |
 //!
 //! A text that is stored as the user wrote it has a [`Term::Word`] for each word.
@@ -28,23 +29,23 @@ pub(super) fn mentions_in(object: &Object, text: &str) -> Vec<Term> {
     if is_legacy_definition(text) || object.as_routine().is_some() && words(text).any(is_change) {
         return words(text).map(word).collect();
     }
-    let around = |marks: &'static [char]| {
-        let found = text.match_indices(marks);
+    let around = |mark: char| {
+        let found = text.match_indices(mark);
         found.map(|(at, mark)| (&text[..at], &text[at + mark.len()..]))
     };
-    let qualified = around(&['.'])
-        .map(|(before, after)| Term::Qualified(hash(last_name(before)), hash(first_name(after))));
-    let numbers = around(&['\'', '{', ','])
+    let qualified =
+        around('.').map(|(before, after)| Term::Qualified(hash(last_name(before)), hash(first_name(after))));
+    let numbers = around('\'')
         .filter_map(|(_, after)| after.split(is_separator).next())
         .filter(|number| number.parse::<u32>().is_ok());
     let is_qualified = |before: &str| before.trim_end_matches(|c| !is_separator(c)).ends_with('.');
-    let called = around(&['('])
+    let called = around('(')
         .filter(|(before, _)| !is_qualified(before))
         .map(|(before, _)| last_name(before));
-    // An array with a built-in function is stored as it was written.
-    let elements = text.split('{').skip(1).flat_map(words);
-    let callables = called.flat_map(words).chain(elements).map(callable);
-    qualified.chain(numbers.map(word)).chain(callables).collect()
+    // An array with a built-in function or an unused OID is stored as it was written.
+    let arrays = text.split_once('{').and_then(|(_, rest)| rest.rsplit_once('}'));
+    let bare = called.chain(arrays.map(|(within, _)| within)).flat_map(words);
+    qualified.chain(numbers.chain(bare).map(word)).collect()
 }
 
 /// The term of a name with its schema. An operator has an empty name. `None`: one of the two has
@@ -64,11 +65,6 @@ pub(super) fn qualifier(schema: &str) -> Option<u64> {
 /// The term of a word, whatever its case. The name of an array type has that of its elements.
 pub(super) fn word(word: &str) -> Term {
     Term::Word(hash(word))
-}
-
-/// The term of a word in the name of a routine or type that is used without its schema.
-pub(super) fn callable(word: &str) -> Term {
-    Term::Callable(hash(word))
 }
 
 /// The runs of letters and digits in a text, also within quotes.

@@ -21,7 +21,7 @@ use meridian_sql_types::{Datum, SqlResult};
 
 use super::Demand;
 use super::demand::clause_id;
-use super::rows::SPARE_CANDIDATES;
+use super::rows::{SPARE_CANDIDATES, in_partitions};
 use crate::rows::{decode, row_key};
 use crate::{BATCH, ExecutionContext, Rows, load_row, produce};
 
@@ -194,7 +194,7 @@ impl Candidates {
     }
 
     /// Whether the row with this number was in a partition that is emptied or rewritten by now.
-    /// Deferral keeps only the partitioned table locked.
+    /// Deferral keeps only the partitions of the first candidates locked.
     pub fn has_lost_partition(&self, number: usize, catalog: &Catalog) -> bool {
         let mut keys = self.locks.iter().zip(self.stored_keys(number));
         self.is_deferred
@@ -202,8 +202,15 @@ impl Candidates {
             && keys.any(|(lock, key)| lock.table.is_partitioned() && catalog.located(&key).is_none())
     }
 
-    fn has_partitions(&self) -> bool {
+    /// Whether one of its tables is partitioned.
+    pub fn has_partitions(&self) -> bool {
         self.locks.iter().any(|lock| lock.table.is_partitioned())
+    }
+
+    /// Whether a row is in a partition that other sessions cannot see, such as a bulk load.
+    pub fn has_private_partition(&self, run: &ExecutionContext, env: &Env) -> SqlResult<bool> {
+        Ok(run.committed.is_some()
+            && !run.are_shared(&in_partitions(&self.locks, self.keys.iter(), env)?, env))
     }
 
     /// Whether the query has locked none of the rows.
@@ -231,9 +238,12 @@ impl Candidates {
         self.locks.iter().any(|lock| lock.wait == LockWait::Skip)
     }
 
-    /// Takes ROW SHARE on the tables, which keeps their rows in place until these are locked.
+    /// Takes ROW SHARE on the tables and partitions, which keeps their rows in place until these
+    /// are locked.
     pub async fn lock_tables(&self, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
-        run.lock_intentions(&self.locks, env).await
+        let partitions = in_partitions(&self.locks, self.keys.iter(), env)?;
+        run.lock_intentions(&[&self.locks[..], &partitions].concat(), env)
+            .await
     }
 
     /// Locks up to `wanted` rows, from the one with the number `first`. Returns their numbers.
@@ -351,15 +361,14 @@ impl ExecutionContext {
         let Some((input, locks)) = clause_of(plan) else {
             return Ok(false);
         };
-        // Only READ COMMITTED can move to the snapshot of a recheck, which must find a row that has
-        // a new primary key. SKIP LOCKED needs none.
-        let follows_rows = self.locking.is_read_committed && Feature::RowIdentity.is_enabled(&*self.txn);
-        let never_waits = locks.iter().all(|lock| lock.wait == LockWait::Skip);
-        // No pointer leads to another partition, and after a schema change one may be a bulk load.
-        let can_recheck = match locks.iter().any(|lock| lock.table.is_partitioned()) {
-            true => never_waits && self.committed.is_none(),
-            false => follows_rows || never_waits,
+        // Only READ COMMITTED can move to the snapshot of a recheck, which must tell a row that has
+        // moved from a deleted one. SKIP LOCKED needs none.
+        let pointers = match locks.iter().any(|lock| lock.table.is_partitioned()) {
+            true => Feature::MovedRows,
+            false => Feature::RowIdentity,
         };
+        let can_recheck = self.locking.is_read_committed && pointers.is_enabled(&*self.txn)
+            || locks.iter().all(|lock| lock.wait == LockWait::Skip);
         // A recheck compares committed rows, and those of a bulk load are not among them.
         if !can_recheck || self.locking.snapshot.is_none() || !self.are_shared(locks, env) {
             return Ok(false);

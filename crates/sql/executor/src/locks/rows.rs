@@ -42,7 +42,7 @@ struct Clause<'a> {
 }
 
 /// Clauses for the partitions that have these rows, in the place of their partitioned tables.
-fn in_partitions<'a>(
+pub(super) fn in_partitions<'a>(
     locks: &[RowLock],
     rows: impl Iterator<Item = &'a Row> + Clone,
     env: &Env,

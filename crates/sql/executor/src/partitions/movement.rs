@@ -104,6 +104,7 @@ impl Writer<'_> {
                     deleted.push(position);
                 }
             }
+            leaf.note_exits(&rows).await?;
             leaf.delete(&rows).await?;
             leaf.set_moving(false);
             self.put_back(leaf);

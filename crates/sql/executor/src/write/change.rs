@@ -298,6 +298,17 @@ impl Writer<'_> {
         Some((u128::from(snapshot) << 64) + u128::from(self.move_step))
     }
 
+    /// Tells the cursors of others that these rows are not deleted, but go to another partition.
+    /// Below version 23 too, because the commit may come after the version has risen.
+    pub(crate) async fn note_exits(&mut self, rows: &[Row]) -> SqlResult<()> {
+        if let Some(step) = self.next_step() {
+            for row in rows {
+                self.run.txn.delete(Move::exit(&self.key(row)?, step)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a cursor must learn which rows leave their keys.
     fn is_followed(&self) -> bool {
         self.run.session.routines.follows_rows(self.table.storage)

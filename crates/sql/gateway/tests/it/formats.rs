@@ -664,6 +664,17 @@ fn the_pointers_of_a_moved_row_are_those_of_release_0_1_35() {
     assert_eq!(keys::Move::read(&long, &departure), None);
 }
 
+#[test]
+fn the_pointer_of_a_row_that_leaves_its_partition_is_that_of_release_0_1_47() {
+    let row = |key: &[u8]| [&keys::index(7, 1)[..], key].concat();
+    let (side, step) = (keys::index(7, 0), bytes("00000000000000000000000000000009"));
+    let (old, exit) = (row(b"old"), [&side[..], b"mold", &step].concat());
+    assert_eq!(keys::Move::exit(&old, 9), exit);
+    assert_eq!(keys::Move::read(&old, &exit), Some(keys::Move::Left));
+    let [_, arrival] = keys::Move::pointers(&row(b"other"), &old, 9);
+    assert!(exit[..] < arrival[..]);
+}
+
 /// The rows of all views, for a session that reads dates otherwise than their author did.
 async fn view_rows(cluster: &Embedded) -> Vec<String> {
     let mut found = Vec::new();

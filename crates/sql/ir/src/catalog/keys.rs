@@ -59,7 +59,7 @@
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of table locks, for conflicting ones
 //! PREFIX 't' storage 0 'g' row            a guard key: deleted with the row, or when its key columns change
-//! PREFIX 't' storage 0 'm' row step …     never written: deleted when a primary key changes
+//! PREFIX 't' storage 0 'm' row step …     never written: deleted when a row gets another key or partition
 //! PREFIX 't' storage 0 's' row kind marker  deleted by holders of shared row locks, so that exclusive ones notice them
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
 //! PREFIX 't' storage 0xfffffffe id number a chunk of a large value, whose id has 16 bytes

@@ -10,6 +10,7 @@
 //! | written by its own transaction, or deleted | skips it |
 //! | updated by another one | *rechecks* it: evaluates the query for its newest version |
 //! | given a new primary key by another one | follows its pointers, locks it there, and does the same |
+//! | moved to another partition by another one | fails with 40001, or skips it under `SKIP LOCKED` |
 //! | updated, if a query with `SKIP LOCKED` cannot run twice | skips it |
 //!
 //! A claim depends on no later one, so undoing a fetch only takes its position back.
@@ -32,12 +33,13 @@ use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{SqlError, SqlResult};
 
 pub(super) use self::deferrable::Deferrable;
-use self::origin::Origin;
+use self::origin::{Origin, Trail};
 use self::refill::Refill;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
@@ -145,9 +147,10 @@ impl LockedRows {
         std::ptr::eq(self.workspace.as_ptr(), Arc::as_ptr(workspace))
     }
 
-    /// For a client's cursor that has just been opened.
-    pub(super) async fn lock_tables(&self, frame: &Frame) -> SqlResult<()> {
-        match self.is_deferred() {
+    /// For a query that has just been opened. The locks of its first rows, if they follow at once,
+    /// come with those of their tables, but not with those of the other rows' partitions.
+    pub(super) async fn lock_tables(&self, frame: &Frame, locks_rows: bool) -> SqlResult<()> {
+        match self.is_deferred() && (!locks_rows || self.candidates.has_partitions()) {
             true => self.candidates.lock_tables(&frame.run, &frame.env).await,
             false => Ok(()),
         }
@@ -156,10 +159,11 @@ impl LockedRows {
     /// For a routine's cursor that has passed so many rows, or has just been opened. Its fetches
     /// are not worth a round trip each, so it locks as many rows ahead as it has passed.
     pub(super) async fn lock_ahead(&self, frame: &Frame, passed: usize) -> SqlResult<()> {
-        if !self.candidates.always_waits() {
-            return self.lock_tables(frame).await;
+        let always_waits = self.candidates.always_waits();
+        if passed == 0 {
+            self.lock_tables(frame, always_waits).await?;
         }
-        if self.is_deferred() && (passed == 0 || passed.is_power_of_two()) {
+        if always_waits && self.is_deferred() && (passed == 0 || passed.is_power_of_two()) {
             let left = self.candidates.keys().len().saturating_sub(passed);
             let ahead = passed.max(1).min(left);
             let (candidates, next) = match &self.refill {
@@ -216,7 +220,11 @@ async fn open_deferred(
             .await
     };
     match opening.await {
-        Ok((rows, Some(candidates))) if !candidates.is_cut() => return Ok((rows, Some(candidates))),
+        Ok((rows, Some(candidates)))
+            if !candidates.is_cut() && !candidates.has_private_partition(&frame.run, env)? =>
+        {
+            return Ok((rows, Some(candidates)));
+        }
         Ok(_) => {}
         // A partner is computed for every row, also if a CASE spares the query that.
         Err(error) if deferral.partners > 0 && may_be_avoidable(&error) => {
@@ -291,16 +299,29 @@ impl Claim<'_> {
             Some(origin) if origin.may_differ(workspace, &old).await? => Some(origin),
             _ => None,
         };
-        let is_gone = |number: &&usize| candidates.has_lost_partition(**number, &frame.env.catalog);
-        let gone = numbers.iter().filter(is_gone).map(|number| (*number, None));
-        let (mut keys, mut changes) = (old.clone(), Changed::from_iter(gone));
+        let (mut keys, mut changes) = (old.clone(), Changed::new());
+        let lost = |cause: &str| match candidates.skips() {
+            true => Ok(None),
+            false => Err(Refusal::Outdated.error().detail(cause)),
+        };
+        for number in numbers {
+            if candidates.has_lost_partition(*number, &frame.env.catalog) {
+                let cause = "A partition has been emptied or rewritten since the query began.";
+                changes.insert(*number, lost(cause)?);
+            }
+        }
         if let Some(origin) = origin
             && origin.may_have_moved(workspace, &old).await?
         {
             for (number, key) in owners.iter().zip(&mut keys) {
-                if !Box::pin(origin.follow(workspace, key)).await? {
-                    changes.insert(*number, None);
-                }
+                let skipped = match Box::pin(origin.follow(workspace, key)).await? {
+                    Trail::Found => continue,
+                    Trail::Replaced => None,
+                    Trail::LeftPartition => {
+                        lost("Another transaction has moved a row to another partition.")?
+                    }
+                };
+                changes.insert(*number, skipped);
             }
         }
         let written = owners

@@ -422,9 +422,7 @@ impl EngineSession {
         let Some(locked) = locked else {
             return Ok((rows, None));
         };
-        if first == 0 {
-            locked.lock_tables(frame).await?;
-        }
+        locked.lock_tables(frame, first > 0).await?;
         let changes = locked.claim(frame, workspace, (0, first)).await?;
         let mut parts = Box::new(Parts::new(locked));
         parts.add(first, changes);

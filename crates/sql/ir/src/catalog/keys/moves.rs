@@ -1,4 +1,5 @@
-//! The pointers by which a cursor follows a row whose primary key has changed.
+//! The pointers by which a cursor follows a row whose primary key has changed, or learns that it
+//! has left its partition.
 //!
 //! A pointer is only ever deleted, so it leaves no garbage, and only a search for changes finds it
 //! (R28). Its key has the row's key and the *step* of the move. The steps of one row key ascend in
@@ -21,6 +22,8 @@ pub enum Move {
     To(Bytes, u128),
     /// Another row has come, so it was deleted.
     Replaced,
+    /// It has gone to another partition.
+    Left,
 }
 
 fn cut(row: &[u8]) -> &[u8] {
@@ -47,6 +50,12 @@ impl Move {
         ]
     }
 
+    /// The key that a move to another partition deletes. It has no kind, so it too comes before an
+    /// arrival in the same step.
+    pub fn exit(old: &[u8], step: u128) -> Bytes {
+        at_step(old, step).into()
+    }
+
     /// The range of the pointers of a row key, from a step on.
     pub fn range(row: &[u8], first_step: u128) -> (Bytes, Bytes) {
         (at_step(row, first_step).into(), prefix_end(&prefix(row)))
@@ -55,11 +64,12 @@ impl Move {
     /// Reads a pointer of that range. `None`: one of its row keys may be cut.
     pub fn read(row: &[u8], pointer: &[u8]) -> Option<Self> {
         let mut rest = pointer.strip_prefix(prefix(row).as_slice())?;
-        let (step, kind) = (rest.try_get_u128().ok()?, rest.try_get_u8().ok()?);
+        let (step, kind) = (rest.try_get_u128().ok()?, rest.try_get_u8().ok());
         match kind {
             _ if cut(row).len().max(rest.len()) >= MAX_ROW_BYTES => None,
-            DEPARTURE => Some(Self::To([row.get(..INDEX_BYTES)?, rest].concat().into(), step)),
-            _ => Some(Self::Replaced),
+            Some(DEPARTURE) => Some(Self::To([row.get(..INDEX_BYTES)?, rest].concat().into(), step)),
+            Some(_) => Some(Self::Replaced),
+            None => Some(Self::Left),
         }
     }
 }

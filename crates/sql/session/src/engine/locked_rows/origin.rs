@@ -34,6 +34,14 @@ pub(super) struct Origin {
     plan: OnceLock<Arc<plan::Plan>>,
 }
 
+/// Where the pointers of a row end.
+pub(super) enum Trail {
+    Found,
+    /// Another row has its last key by now.
+    Replaced,
+    LeftPartition,
+}
+
 /// The range of one row or pointer.
 fn range_of(key: &Bytes) -> (Bytes, Bytes) {
     (key.clone(), prefix_end(key))
@@ -109,8 +117,8 @@ impl Origin {
         Ok(layered.into_iter().chain(stored.map(|(key, _)| key)).min())
     }
 
-    /// Changes the key of a row into its last one. `false`: another row has that by now.
-    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<bool> {
+    /// Changes the key of a row into its last one.
+    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<Trail> {
         let mut range = Move::range(key, 0);
         while let Some(pointer) = self.first_write(workspace, vec![range.clone()]).await? {
             let reader = self.reader(workspace).await?;
@@ -121,14 +129,15 @@ impl Origin {
             }
             match Move::read(key, &pointer) {
                 Some(Move::To(new, step)) => (range, *key) = (Move::range(&new, step + 1), new),
-                Some(Move::Replaced) => return Ok(false),
+                Some(Move::Replaced) => return Ok(Trail::Replaced),
+                Some(Move::Left) => return Ok(Trail::LeftPartition),
                 None => {
                     let cause = "Another transaction has changed a primary key that is too long to follow.";
                     return Err(Refusal::Outdated.error().detail(cause));
                 }
             }
         }
-        Ok(true)
+        Ok(Trail::Found)
     }
 
     /// A frame inside that of a fetch, with the environment of the query. If the query reads again,

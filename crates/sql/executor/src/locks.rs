@@ -46,7 +46,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
-pub use self::candidates::{Candidates, Deferral};
+pub use self::candidates::{Candidates, Noting};
 pub use self::demand::Demand;
 pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
 pub use self::group::NeededLocks;

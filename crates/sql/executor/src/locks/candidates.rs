@@ -28,12 +28,14 @@ use crate::{BATCH, ExecutionContext, Rows, load_row, produce};
 /// A query whose candidates need more memory locks all its rows at once.
 const MAX_BYTES: usize = 64 << 20;
 
-/// What a reader that can recheck rows tells of their query, which has no effects.
-#[derive(Clone, Copy)]
-pub struct Deferral {
+/// What a query notes about its rows, besides their keys.
+#[derive(Clone, Copy, Default)]
+pub struct Noting {
+    /// Whether it leaves its locks to a reader that can recheck rows.
+    pub is_deferred: bool,
     /// How many partners each row of the plan has at its end.
     pub partners: usize,
-    /// Whether it needs the results, because a LIMIT lets rows move up.
+    /// Whether the reader needs the results, because a LIMIT lets rows move up.
     pub keeps_results: bool,
 }
 
@@ -45,10 +47,12 @@ pub struct Candidates {
     locks: Vec<RowLock>,
     /// For each row, the primary keys of its locked tables.
     keys: Vec<Row>,
-    /// For each row, if the [`Deferral`] asks for them.
+    noting: Noting,
+    /// For each row, if the [`Noting`] asks for them.
     partners: Vec<Row>,
     results: Vec<Row>,
-    is_deferred: bool,
+    /// The query itself has locked the rows below this number.
+    first_unlocked: usize,
     /// Further rows did not fit.
     is_cut: bool,
     held: Held,
@@ -79,7 +83,7 @@ async fn primary_key(run: &ExecutionContext, table: &Table, stored: Bytes, env: 
 }
 
 impl Candidates {
-    fn new(input: &Plan, locks: &[RowLock], is_deferred: bool, held: Held) -> Self {
+    fn new(input: &Plan, locks: &[RowLock], noting: Noting, held: Held) -> Self {
         let mut locks = locks.to_vec();
         for (position, value) in locks.iter_mut().flat_map(|lock| &mut lock.key).enumerate() {
             *value = Expr::column(position, value.ty);
@@ -90,7 +94,8 @@ impl Candidates {
             keys: Vec::new(),
             partners: Vec::new(),
             results: Vec::new(),
-            is_deferred,
+            noting,
+            first_unlocked: if noting.is_deferred { 0 } else { usize::MAX },
             is_cut: false,
             held,
         }
@@ -113,26 +118,30 @@ impl Candidates {
     }
 
     /// Takes the partners from the next rows of the query.
-    fn keep(&mut self, rows: &mut [Row], deferral: Deferral) {
+    fn keep(&mut self, rows: &mut [Row]) {
         for row in rows {
-            let partners = row.split_off(row.len().saturating_sub(deferral.partners));
+            let partners = row.split_off(row.len().saturating_sub(self.noting.partners));
+            // A query that has locked its rows needs their keys more than a refill.
+            if !self.is_deferred() && self.held.bytes() > MAX_BYTES / 2 {
+                continue;
+            }
             if !partners.is_empty() && self.admits(&partners) {
                 self.partners.push(partners);
             }
-            if deferral.keeps_results && self.admits(row) {
+            if self.noting.keeps_results && self.admits(row) {
                 self.results.push(row.clone());
             }
         }
     }
 
     /// These candidates, followed by the others among the rows of the same query with a higher
-    /// LIMIT. Each of those rows has its result, its partners and its keys. A position does not
-    /// identify a row, since the order of the query need not be total. The result is as long as
-    /// `rows`: if ties have replaced known rows, as many of the first others are left out, because
-    /// they may be the ones that an OFFSET has skipped before.
-    pub fn extended(&self, rows: Vec<Row>, mut held: Held) -> SqlResult<Self> {
+    /// LIMIT. Each of those rows has its result, `width` partners and its keys. A position does
+    /// not identify a row, since the order of the query need not be total. If ties have replaced
+    /// known rows, as many of the first others are left out, because they may be the ones that an
+    /// OFFSET has skipped before. So are the rows that SKIP LOCKED has passed.
+    pub fn extended(&self, rows: Vec<Row>, width: usize, mut held: Held) -> SqlResult<Self> {
         let identity = |key: &[Datum], partners: &[Datum]| {
-            let mut bytes = Vec::new();
+            let (mut bytes, partners) = (Vec::new(), partners.iter().take(self.noting.partners));
             encode_columns((1..).zip(key.iter().chain(partners)), &mut bytes);
             bytes
         };
@@ -141,20 +150,31 @@ impl Candidates {
             *known.entry(identity(key, self.partners(number))).or_default() += 1;
         }
         let key_width: usize = self.locks.iter().map(|lock| lock.key.len()).sum();
-        let mut others = Vec::new();
+        let (mut others, has_passed_rows) = (Vec::new(), self.skips() && !self.is_deferred());
         for mut row in rows {
             let key = row.split_off(row.len().saturating_sub(key_width));
-            let joined = row.split_off(row.len().saturating_sub(self.partners(0).len()));
+            let joined = row.split_off(row.len().saturating_sub(width));
             match known.get_mut(&identity(&key, &joined)) {
-                Some(count) if *count > 0 => *count -= 1,
+                Some(count) if *count > 0 => {
+                    *count -= 1;
+                    if has_passed_rows {
+                        others.clear();
+                    }
+                }
                 _ => others.push((key, joined, row)),
             }
         }
         let (mut keys, mut partners) = (self.keys.clone(), self.partners.clone());
         let mut results = self.results.clone();
-        for (key, joined, row) in others.into_iter().skip(known.into_values().sum()) {
+        partners.resize(keys.len(), Row::new());
+        results.resize(keys.len(), Row::new());
+        let left_out = match known.into_values().sum::<usize>() {
+            1.. if has_passed_rows => usize::MAX,
+            unseen => unseen,
+        };
+        for (key, joined, row) in others.into_iter().skip(left_out) {
             keys.push(key);
-            partners.extend((!joined.is_empty()).then_some(joined));
+            partners.push(joined);
             results.push(row);
         }
         for part in [&keys, &partners, &results] {
@@ -165,6 +185,7 @@ impl Candidates {
             keys,
             partners,
             results,
+            first_unlocked: self.first_unlocked.min(self.keys.len()),
             held,
             ..*self
         })
@@ -197,7 +218,7 @@ impl Candidates {
     /// Deferral keeps only the partitions of the first candidates locked.
     pub fn has_lost_partition(&self, number: usize, catalog: &Catalog) -> bool {
         let mut keys = self.locks.iter().zip(self.stored_keys(number));
-        self.is_deferred
+        number >= self.first_unlocked
             && self.has_partitions()
             && keys.any(|(lock, key)| lock.table.is_partitioned() && catalog.located(&key).is_none())
     }
@@ -215,7 +236,17 @@ impl Candidates {
 
     /// Whether the query has locked none of the rows.
     pub fn is_deferred(&self) -> bool {
-        self.is_deferred
+        self.noting.is_deferred
+    }
+
+    /// The number of the first row that the query itself has not locked.
+    pub fn first_unlocked(&self) -> usize {
+        self.first_unlocked
+    }
+
+    /// Whether it has all rows, each with its result.
+    pub fn has_results(&self) -> bool {
+        !self.is_cut && self.results.len() == self.keys.len()
     }
 
     /// Whether the later rows are missing, because they did not fit.
@@ -254,7 +285,13 @@ impl Candidates {
         wanted: usize,
         env: &Arc<Env>,
     ) -> SqlResult<Vec<usize>> {
-        self.lock_among(run, &self.keys, (first, wanted), env).await
+        let enough = self.keys.len().min(first.saturating_add(wanted));
+        let mut taken = Vec::from_iter(first..enough.min(self.first_unlocked));
+        if self.first_unlocked < enough {
+            let rest = (first + taken.len(), wanted - taken.len());
+            taken.extend(self.lock_among(run, &self.keys, rest, env).await?);
+        }
+        Ok(taken)
     }
 
     /// Locks the rows of a candidate where they were followed to, and returns their primary keys.
@@ -294,9 +331,6 @@ impl Candidates {
         env: &Arc<Env>,
     ) -> SqlResult<Vec<usize>> {
         let enough = keys.len().min(first.saturating_add(wanted));
-        if !self.is_deferred {
-            return Ok((first..enough).collect());
-        }
         let (end, step, demand) = if self.skips() {
             let step = wanted.saturating_add(SPARE_CANDIDATES).min(BATCH);
             (keys.len(), step, Demand::First(wanted))
@@ -331,35 +365,51 @@ impl Candidates {
 }
 
 impl ExecutionContext {
-    /// Computes all rows of a query, and their keys if it ends with a locking clause. Without a
-    /// deferral, it locks them all. With one, the rows are void if the keys are
-    /// [cut](Candidates::is_cut).
+    /// Lets a plan that is about to start note its keys, if it ends with a locking clause.
+    pub fn note_candidates(&self, plan: &Plan, noting: Noting) {
+        *self.candidates.lock() = clause_of(plan)
+            .map(|(input, locks)| Box::new(Candidates::new(input, locks, noting, self.memory.hold())));
+    }
+
+    /// What that plan has noted.
+    pub fn take_candidates(&self) -> Option<Box<Candidates>> {
+        self.candidates.lock().take()
+    }
+
+    /// Computes all rows of a query, and their keys if it ends with a locking clause. If that is
+    /// deferred, the rows are void if the keys are [cut](Candidates::is_cut).
     pub async fn open_candidates(
         &self,
         plan: &Plan,
-        deferral: Option<Deferral>,
+        noting: Noting,
         env: Arc<Env>,
     ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
-        let is_deferred = deferral.is_some();
-        *self.candidates.lock() = clause_of(plan)
-            .map(|(input, locks)| Box::new(Candidates::new(input, locks, is_deferred, self.memory.hold())));
+        self.note_candidates(plan, noting);
         self.note_demand(plan, Demand::All);
         let rows = self.rows(plan, env.clone()).map_ok(move |mut batch| {
-            if let Some((noted, deferral)) = self.candidates.lock().as_mut().zip(deferral) {
-                noted.keep(&mut batch, deferral);
+            if let Some(noted) = self.candidates.lock().as_mut() {
+                noted.keep(&mut batch);
             }
             batch
         });
         let rows = self.buffered(rows.boxed(), &env).await;
         // After an error, the caller may need their memory for another plan.
-        let candidates = self.candidates.lock().take();
+        let candidates = self.take_candidates();
         Ok((rows?, candidates))
     }
 
-    /// Whether a query can leave its locks to a reader that takes so many rows at once.
-    pub async fn can_defer(&self, plan: &Plan, first: usize, env: &Arc<Env>) -> SqlResult<bool> {
-        let Some((input, locks)) = clause_of(plan) else {
+    /// Whether the LIMIT of a locking query lets it have no more than so many rows.
+    pub async fn is_limited_to(&self, plan: &Plan, rows: usize, env: &Arc<Env>) -> SqlResult<bool> {
+        let Some((Plan::Limit(_, limit), _)) = clause_of(plan) else {
             return Ok(false);
+        };
+        Ok(self.limit_count(limit, env).await? <= u64::try_from(rows).unwrap_or(u64::MAX))
+    }
+
+    /// Whether a query can leave its locks to its reader.
+    pub fn can_defer(&self, plan: &Plan, env: &Env) -> bool {
+        let Some((input, locks)) = clause_of(plan) else {
+            return false;
         };
         // Only READ COMMITTED can move to the snapshot of a recheck, which must tell a row that has
         // moved from a deleted one. SKIP LOCKED needs none.
@@ -369,19 +419,10 @@ impl ExecutionContext {
         };
         let can_recheck = self.locking.is_read_committed && pointers.is_enabled(&*self.txn)
             || locks.iter().all(|lock| lock.wait == LockWait::Skip);
+        // The other levels rely on replays, which a skipped row of a cursor rules out.
+        let can_skip = self.locking.is_read_committed || !matches!(input, Plan::Limit(..));
         // A recheck compares committed rows, and those of a bulk load are not among them.
-        if !can_recheck || self.locking.snapshot.is_none() || !self.are_shared(locks, env) {
-            return Ok(false);
-        }
-        Ok(match input {
-            // If the reader takes all rows, the clause itself finds the free ones more cheaply. And
-            // the other levels rely on replays, which a skipped row of a cursor rules out.
-            Plan::Limit(_, limit) => {
-                let first = u64::try_from(first).unwrap_or(u64::MAX);
-                self.locking.is_read_committed && self.limit_count(limit, env).await? > first
-            }
-            _ => true,
-        })
+        can_recheck && can_skip && self.locking.snapshot.is_some() && self.are_shared(locks, env)
     }
 
     /// The operator of a locking clause.
@@ -389,7 +430,7 @@ impl ExecutionContext {
         let demand = self.take_demand(input);
         let is_deferred = (self.candidates.lock().as_ref())
             .filter(|noted| noted.clause == clause_id(input))
-            .map(|noted| noted.is_deferred);
+            .map(|noted| noted.is_deferred());
         let Some(is_deferred) = is_deferred else {
             return self.lock_input(input, locks, demand, env);
         };

@@ -28,6 +28,7 @@ mod pending_detach;
 mod pleas;
 mod publications;
 mod read_committed;
+mod refills;
 mod release;
 mod removers;
 mod renames;

@@ -183,20 +183,14 @@ impl Cursors {
     /// Whether a statement may wait for locks, also because its routines fetch. A cursor with
     /// effects must not run before its own FETCH.
     pub(super) fn may_lock(&self, properties: &Properties) -> bool {
-        let defers = |cursor: &Cursor| {
-            cursor
-                .query
-                .locked
-                .as_deref()
-                .is_some_and(LockedRows::is_deferred)
-        };
+        let locks = |cursor: &Cursor| cursor.query.locked.as_deref().is_some_and(LockedRows::may_lock);
         properties.locks
             || properties.may_fetch
                 && properties
                     .cursor
                     .as_ref()
                     .is_none_or(|cursor| !cursor.has_effects)
-                && self.lock().open.values().any(defers)
+                && self.lock().open.values().any(locks)
     }
 
     pub(super) fn forbid_replay(&self, reason: NoReplay) {

@@ -18,10 +18,12 @@
 //! | module | purpose |
 //! |---|---|
 //! | `deferrable` | which queries can wait with their locks, and what their rechecks evaluate |
+//! | `loops` | the rows that a FOR loop gets in the place of skipped ones |
 //! | `origin` | the query as it began: what has changed since, and the rechecks |
 //! | `refill` | further candidates for a LIMIT, in the place of skipped ones |
 
 mod deferrable;
+mod loops;
 mod origin;
 mod refill;
 
@@ -29,7 +31,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
+use meridian_sql_executor::{BATCH, Candidates, Effects, Noting, Rows};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
@@ -39,12 +41,14 @@ use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{SqlError, SqlResult};
 
 pub(super) use self::deferrable::Deferrable;
+pub(crate) use self::loops::LoopQuery;
 use self::origin::{Origin, Trail};
 use self::refill::Refill;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
 use super::frame::Frame;
 use super::plans::StatementPlan;
+use super::routines::RoutineRuntime;
 use super::transaction::no_transaction;
 
 /// The rows of a locking query that is read in parts. They are numbered from 0.
@@ -53,9 +57,9 @@ pub(crate) struct LockedRows {
     workspace: Weak<Workspace>,
     /// The first epoch of the transaction's later writes.
     epoch: u64,
-    /// `None`: the query has locked all its rows.
+    /// `None`: the query has locked all its rows, and no others can move up.
     origin: Option<Origin>,
-    /// Present if it has left its locks to the fetches, and has a LIMIT.
+    /// Present if it has an origin and a LIMIT.
     refill: Option<Refill>,
     pub(super) prepared: Arc<Prepared>,
 }
@@ -97,27 +101,35 @@ impl LockedRows {
         workspace: &Arc<Workspace>,
         first: Option<usize>,
     ) -> SqlResult<(Rows<'static>, Option<Arc<Self>>)> {
-        let query = planned.properties.deferrable.as_ref();
-        // The rows of a bulk load are in no snapshot.
-        let query = query.filter(|query| !(query.reads_again() && workspace.has_loads()));
         let env = frame.enter(planned).await?;
-        let (rows, candidates) = match query.zip(first) {
-            Some((query, first)) if frame.run.can_defer(&planned.plan, first, &env).await? => {
-                Box::pin(open_deferred(frame, planned, query, &env)).await?
+        let mut query =
+            (planned.properties.deferrable.as_ref()).filter(|query| !query.may_write(&env.catalog));
+        let mut is_deferred = false;
+        if let Some((known, first)) = query.zip(first).filter(|(query, _)| !query.locks_first()) {
+            // If the reader takes all rows, the clause itself finds the free ones more cheaply.
+            if frame.run.is_limited_to(&planned.plan, first, &env).await? {
+                query = None;
+            } else {
+                // The rows of a bulk load are in no snapshot.
+                let misses_loads = known.reads_again() && workspace.has_loads();
+                is_deferred = !misses_loads && frame.run.can_defer(&planned.plan, &env);
             }
-            _ => {
+        }
+        let (rows, candidates) = match query.filter(|query| is_deferred || query.is_limited()) {
+            Some(query) => Box::pin(open_noting(frame, planned, query, is_deferred, &env)).await?,
+            None => {
                 frame
                     .run
-                    .open_candidates(&planned.plan, None, env.clone())
+                    .open_candidates(&planned.plan, Noting::default(), env.clone())
                     .await?
             }
         };
         let locked = candidates.map(Arc::<Candidates>::from).map(|candidates| {
-            let query = query.filter(|_| candidates.is_deferred());
-            let is_limited = query.is_some_and(|query| query.is_limited());
+            let can_refill = query.is_some_and(|query| query.is_limited()) && candidates.has_results();
+            let query = query.filter(|_| candidates.is_deferred() || can_refill);
             Self {
                 origin: query.map(|query| Origin::new(query.clone(), frame, env, workspace)),
-                refill: is_limited.then(|| Refill::new(candidates.clone())),
+                refill: can_refill.then(|| Refill::new(candidates.clone(), 0)),
                 candidates,
                 workspace: Arc::downgrade(workspace),
                 epoch: workspace.begin_epoch(),
@@ -128,7 +140,12 @@ impl LockedRows {
     }
 
     /// Whether the query has left its locks to the fetches.
-    pub(super) fn is_deferred(&self) -> bool {
+    fn is_deferred(&self) -> bool {
+        self.candidates.is_deferred()
+    }
+
+    /// Whether a claim may take locks, if only for rows that move up.
+    pub(super) fn may_lock(&self) -> bool {
         self.origin.is_some()
     }
 
@@ -137,9 +154,26 @@ impl LockedRows {
         self.is_deferred() && !self.candidates.always_skips()
     }
 
-    /// Whether a claim in this transaction takes locks.
+    /// Whether the query has left its locks to the claims of this transaction.
     pub(super) fn is_deferred_in(&self, workspace: &Arc<Workspace>) -> bool {
         self.is_deferred() && self.belongs_to(workspace)
+    }
+
+    /// Whether this claim would take locks.
+    pub(super) async fn needs_locks(
+        &self,
+        frame: &Frame,
+        host: &RoutineRuntime,
+        (first, wanted): (usize, usize),
+    ) -> SqlResult<bool> {
+        let is_refilled = |_: &&Refill| !self.is_deferred() && self.belongs_to(&host.workspace);
+        let Some(refill) = self.refill.as_ref().filter(is_refilled) else {
+            return Ok(self.is_deferred_in(&host.workspace));
+        };
+        let wanted = wanted.min(self.candidates.keys().len().saturating_sub(first));
+        let (next, mut claim) = (refill.after(first).1, Claim::new(self, frame, host));
+        let (skipped, end) = claim.among(&self.candidates, (next, wanted)).await?;
+        Ok(end - next - skipped.len() < wanted)
     }
 
     /// It does not after a replay, or once a procedure has ended its transaction.
@@ -180,15 +214,10 @@ impl LockedRows {
     pub(super) async fn claim(
         &self,
         frame: &Frame,
-        workspace: &Arc<Workspace>,
+        host: &RoutineRuntime,
         part: (usize, usize),
     ) -> SqlResult<Changes> {
-        let mut claim = Claim {
-            locked: self,
-            frame,
-            workspace,
-            held: frame.run.memory.hold(),
-        };
+        let mut claim = Claim::new(self, frame, host);
         let rows = match self.refill.as_ref().zip(self.origin.as_ref()) {
             Some((refill, origin)) => Box::pin(refill.claim(&mut claim, origin, part)).await?,
             None => claim.among(&self.candidates, part).await?.0,
@@ -200,26 +229,25 @@ impl LockedRows {
     }
 }
 
-/// Computes the rows of a query without locking them. If they or their partners are not to be had
-/// that way, its ordinary plan locks them all.
-async fn open_deferred(
+/// Computes the rows of a query with all that later claims need. If they or their partners are not
+/// to be had that way, its ordinary plan locks them all.
+async fn open_noting(
     frame: &Frame,
     planned: &StatementPlan,
     query: &Deferrable,
+    is_deferred: bool,
     env: &Arc<Env>,
 ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
-    let deferral = query.deferral();
+    let noting = query.noting(is_deferred);
     let opening = async {
         let plan = match query.with_partners() {
             Some(query) => planned.with_partners(frame, query)?,
             None => planned.plan.clone(),
         };
-        frame
-            .run
-            .open_candidates(&plan, Some(deferral), env.clone())
-            .await
+        frame.run.open_candidates(&plan, noting, env.clone()).await
     };
     match opening.await {
+        opened if !is_deferred => return opened,
         Ok((rows, Some(candidates)))
             if !candidates.is_cut() && !candidates.has_private_partition(&frame.run, env)? =>
         {
@@ -227,7 +255,7 @@ async fn open_deferred(
         }
         Ok(_) => {}
         // A partner is computed for every row, also if a CASE spares the query that.
-        Err(error) if deferral.partners > 0 && may_be_avoidable(&error) => {
+        Err(error) if noting.partners > 0 && may_be_avoidable(&error) => {
             tracing::debug!(
                 code = error.code,
                 "a query locks all its rows, because it fails with partners"
@@ -235,10 +263,14 @@ async fn open_deferred(
         }
         Err(error) => return Err(error),
     }
+    let noting = Noting {
+        keeps_results: noting.keeps_results,
+        ..Noting::default()
+    };
     frame
         .run
         .nested()
-        .open_candidates(&planned.plan, None, env.clone())
+        .open_candidates(&planned.plan, noting, env.clone())
         .await
 }
 
@@ -253,15 +285,24 @@ fn may_be_avoidable(error: &SqlError) -> bool {
 struct Claim<'a> {
     locked: &'a LockedRows,
     frame: &'a Frame,
-    workspace: &'a Arc<Workspace>,
+    host: &'a RoutineRuntime,
     /// Counts the new results.
     held: Held,
 }
 
-impl Claim<'_> {
+impl<'a> Claim<'a> {
+    fn new(locked: &'a LockedRows, frame: &'a Frame, host: &'a RoutineRuntime) -> Self {
+        Self {
+            locked,
+            frame,
+            host,
+            held: frame.run.memory.hold(),
+        }
+    }
+
     /// Whether the query's transaction has ended. Its remaining candidates then stay as they are.
     fn is_late(&self) -> bool {
-        !self.locked.belongs_to(self.workspace)
+        !self.locked.belongs_to(&self.host.workspace)
     }
 
     /// Claims candidates from the number `next` on, until `wanted` remain. Also returns the number
@@ -280,7 +321,8 @@ impl Claim<'_> {
             let end = (taken.last().filter(|_| taken.len() == wanted)).map_or(count, |last| last + 1);
             let busy = (next..end).filter(|number| taken.binary_search(number).is_err());
             rows.extend(busy.map(|number| (number, None)));
-            for numbers in taken.chunks(BATCH) {
+            let (own, others) = taken.split_at(taken.partition_point(|at| *at < candidates.first_unlocked()));
+            for numbers in own.chunks(BATCH).chain(others.chunks(BATCH)) {
                 let changed = self.check(candidates, numbers).await?;
                 wanted -= numbers.len() - changed.values().filter(|row| row.is_none()).count();
                 rows.extend(changed);
@@ -290,14 +332,19 @@ impl Claim<'_> {
         Ok((rows, next))
     }
 
-    /// Finds what has become of candidates that are locked.
+    /// Finds what has become of candidates that are locked: all by the query, or all by claims.
     async fn check(&mut self, candidates: &Candidates, numbers: &[usize]) -> SqlResult<Changed> {
-        let (locked, frame, workspace) = (self.locked, self.frame, self.workspace);
+        let (locked, frame, host) = (self.locked, self.frame, self.host);
+        let workspace = &host.workspace;
         let stored = |number: usize| candidates.stored_keys(number).map(move |key| (number, key));
         let (owners, old): (Vec<usize>, Vec<Bytes>) = numbers.iter().copied().flat_map(stored).unzip();
-        let origin = match &locked.origin {
-            Some(origin) if origin.may_differ(workspace, &old).await? => Some(origin),
-            _ => None,
+        let was_unlocked = numbers
+            .first()
+            .is_some_and(|at| *at >= candidates.first_unlocked());
+        let origin = locked.origin.as_ref().filter(|_| was_unlocked);
+        let may_differ = match origin {
+            Some(origin) => origin.may_differ(workspace, &old).await?,
+            None => false,
         };
         let (mut keys, mut changes) = (old.clone(), Changed::new());
         let lost = |cause: &str| match candidates.skips() {
@@ -311,6 +358,7 @@ impl Claim<'_> {
             }
         }
         if let Some(origin) = origin
+            && may_differ
             && origin.may_have_moved(workspace, &old).await?
         {
             for (number, key) in owners.iter().zip(&mut keys) {
@@ -328,7 +376,7 @@ impl Claim<'_> {
             .iter()
             .zip(workspace.written_from(&keys, locked.epoch).await?);
         changes.extend(written.filter_map(|(number, is_written)| is_written.then_some((*number, None))));
-        let Some(origin) = origin else {
+        let Some(origin) = origin.filter(|origin| may_differ || origin.query.has_effects) else {
             return Ok(changes);
         };
         let reader = origin.reader(workspace).await?;
@@ -337,7 +385,8 @@ impl Claim<'_> {
         let tables = old.len() / numbers.len();
         for (position, number) in numbers.iter().copied().enumerate() {
             let own = position * tables..(position + 1) * tables;
-            if before[own.clone()] == now[own.clone()] || changes.contains_key(&number) {
+            let has_result = !origin.query.has_effects && before[own.clone()] == now[own.clone()];
+            if has_result || changes.contains_key(&number) {
                 continue;
             }
             let is_deleted = own.clone().any(|at| now[at].is_none() && before[at].is_some());
@@ -348,9 +397,7 @@ impl Claim<'_> {
                 false => Box::pin(candidates.lock_moved(&frame.run, number, moved, &frame.env)).await?,
             };
             let row = match key {
-                Some(key) => {
-                    Box::pin(origin.recheck(frame, workspace, &key, candidates.partners(number))).await?
-                }
+                Some(key) => Box::pin(origin.recheck(frame, host, &key, candidates.partners(number))).await?,
                 None => None,
             };
             self.held.add_rows(row.as_slice())?;
@@ -372,12 +419,13 @@ impl EngineSession {
             self.refresh().await?;
         }
         let open = self.open.as_ref().ok_or_else(no_transaction)?;
-        let (workspace, held) = (open.workspace.clone(), open.scope.held.clone());
-        let (first_lock, mut attempt) = (held.mark(), 0);
+        let held = open.scope.held.clone();
+        let (first_lock, mut earlier, mut attempt) = (held.mark(), Effects::default(), 0);
         loop {
-            let frame = self.frame_after(&locked.prepared, [], Effects::default(), attempt)?;
+            let host = self.open.as_ref().ok_or_else(no_transaction)?.host.clone();
+            let frame = self.frame_after(&locked.prepared, [], earlier, attempt)?;
             let start = self.statement_start().await?;
-            let changes = locked.claim(&frame, &workspace, part).await;
+            let changes = locked.claim(&frame, &host, part).await;
             if changes.as_ref().is_err_and(has_ended_wait) {
                 return self.forget_start(start).and(changes);
             }
@@ -386,7 +434,7 @@ impl EngineSession {
                 return changes;
             }
             held.restart_statement(first_lock);
-            attempt += 1;
+            (earlier, attempt) = (frame.run.take_effects(), attempt + 1);
         }
     }
 }

@@ -174,6 +174,12 @@ impl RoutineRuntime {
         Changing(self)
     }
 
+    /// Until the result is dropped, routines use the catalogs of their callers, which may be older
+    /// than that of the transaction.
+    pub(super) fn keep_catalogs(&self) -> Changing<'_> {
+        self.begin_change()
+    }
+
     /// Whether the transaction's `own` catalog has [new parents](super::locks::new_parents).
     pub(super) fn has_new_parents(&self, committed: &Arc<Catalog>, own: &Arc<Catalog>) -> bool {
         self.new_children.lock().exist(committed, own)

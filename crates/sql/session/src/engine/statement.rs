@@ -417,13 +417,13 @@ impl EngineSession {
         plan: &StatementPlan,
         first: usize,
     ) -> SqlResult<(Rows<'static>, Option<Box<Parts>>)> {
-        let workspace = &self.open.as_ref().ok_or_else(no_transaction)?.workspace;
-        let (rows, locked) = LockedRows::open(frame, plan, workspace, Some(first)).await?;
+        let host = &self.open.as_ref().ok_or_else(no_transaction)?.host;
+        let (rows, locked) = LockedRows::open(frame, plan, &host.workspace, Some(first)).await?;
         let Some(locked) = locked else {
             return Ok((rows, None));
         };
         locked.lock_tables(frame, first > 0).await?;
-        let changes = locked.claim(frame, workspace, (0, first)).await?;
+        let changes = locked.claim(frame, host, (0, first)).await?;
         let mut parts = Box::new(Parts::new(locked));
         parts.add(first, changes);
         Ok((rows, Some(parts)))

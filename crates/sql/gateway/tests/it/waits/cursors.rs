@@ -599,7 +599,9 @@ async fn a_fetch_locks_and_rechecks_one_row_whatever_the_query() {
     let mut sessions = Sessions::read_committed().await;
     let setup = format!(
         "a: {CHILDREN}; CREATE VIEW v AS SELECT t.id, n FROM t JOIN child c ON c.id = t.id
-        a: CREATE VIEW hiding WITH (security_barrier) AS SELECT * FROM t WHERE n > 0 AND id IN (SELECT id FROM child)"
+        a: CREATE VIEW hiding WITH (security_barrier) AS SELECT * FROM t WHERE n > 0 AND id IN (SELECT id FROM child)
+        a: CREATE FUNCTION same(i int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN i; END'
+        a: CREATE FUNCTION children() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN count(*) FROM child; END'"
     );
     sessions.run(&setup).await;
     for query in [
@@ -619,6 +621,8 @@ async fn a_fetch_locks_and_rechecks_one_row_whatever_the_query() {
             WHERE n > (SELECT count(*) FROM c) ORDER BY id FOR UPDATE OF t",
         "SELECT n FROM (SELECT * FROM t WHERE n > 0 ORDER BY id FOR UPDATE) s",
         "SELECT n FROM v WHERE n > 0 ORDER BY id FOR UPDATE",
+        "SELECT same(n) FROM t WHERE same(n) > 0 ORDER BY id FOR UPDATE",
+        "SELECT n FROM t WHERE n > children() ORDER BY id LIMIT 3 FOR UPDATE",
     ] {
         let script = format!(
             "
@@ -697,6 +701,24 @@ async fn a_subquery_of_a_recheck_sees_what_the_query_has_seen() {
         a: FETCH ALL k => 3|3|10 100|7|30",
     )
     .await;
+}
+
+/// The new index has no entries in that snapshot.
+#[tokio::test]
+async fn a_stable_function_of_a_recheck_sees_what_the_query_has_seen() {
+    let script = format!(
+        "
+        a: {CHILDREN}; CREATE TABLE rate (id int, factor int); INSERT INTO rate VALUES (1, 2), (2, 3), (3, 4)
+        a: CREATE FUNCTION factor(i int) RETURNS int STABLE SET enable_seqscan = off LANGUAGE plpgsql \
+            AS 'BEGIN RETURN (SELECT factor FROM rate WHERE id = i); END'
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n * factor(id) FROM t ORDER BY id LIMIT 2 FOR UPDATE
+        b: UPDATE rate SET factor = 0; CREATE INDEX ON rate (id)
+        b: UPDATE t SET n = 100 WHERE id = 1; UPDATE t SET n = 0 WHERE id = 4
+        a: DELETE FROM child; DELETE FROM t WHERE id = 2
+        a: FETCH ALL k => 200 120
+        a: COMMIT"
+    );
+    read_committed(&script).await;
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use meridian_sql_types::SqlResult;
 
 use super::CursorPlan;
 use super::current::KeyedTable;
+use crate::engine::locked_rows::LoopQuery;
 
 /// The rows that the query of a FOR loop locks.
 pub(in crate::engine) struct LoopRows {
@@ -43,16 +44,18 @@ impl LoopRows {
     }
 
     /// The rows that are unchanged when the loop fetches them, without their hidden columns. Once
-    /// `is_open` says that the transaction has ended, all of them.
+    /// `is_open` says that the transaction has ended, all of them. If the query is `limited`,
+    /// further rows follow in the place of the others.
     pub(in crate::engine) fn unchanged(
         self,
         mut rows: Rows<'static>,
+        limited: Option<Box<LoopQuery>>,
         demand: Demand,
         is_open: impl Fn(&Arc<Workspace>) -> bool + Send + 'static,
     ) -> Rows<'static> {
         produce(move |mut out| async move {
             let (width, mut own) = (self.width, Some(self));
-            let (mut fetched, mut sent) = (Vec::new(), 0);
+            let (mut fetched, mut sent, mut skipped) = (Vec::new(), 0, 0);
             while let Some(batch) = rows.try_next().await? {
                 let mut batch = batch.into_iter();
                 while batch.len() > 0 {
@@ -60,7 +63,9 @@ impl LoopRows {
                     let mut part: Vec<Row> = batch.by_ref().take(wanted - fetched.len()).collect();
                     own = own.filter(|own| is_open(&own.workspace));
                     if let Some(own) = &own {
+                        let count = part.len();
                         own.skip_changed(&mut part).await?;
+                        skipped += count - part.len();
                     }
                     for mut row in part {
                         row.truncate(width);
@@ -70,6 +75,22 @@ impl LoopRows {
                         sent += wanted;
                         out.send(std::mem::take(&mut fetched)).await;
                     }
+                }
+            }
+            if let Some((own, query)) = own.zip(limited)
+                && let Some(mut further) = query.end(skipped, own.epoch)
+            {
+                while is_open(&own.workspace) {
+                    let wanted = demand.after(sent).unwrap_or(usize::MAX);
+                    for mut row in Box::pin(further.take(wanted - fetched.len())).await? {
+                        row.truncate(width);
+                        fetched.push(row);
+                    }
+                    if fetched.len() < wanted {
+                        break;
+                    }
+                    sent += wanted;
+                    out.send(std::mem::take(&mut fetched)).await;
                 }
             }
             if !fetched.is_empty() {

@@ -183,17 +183,18 @@ impl Spi {
         Ok(name)
     }
 
-    fn takes_locks(&self, locked: &LockedRows) -> bool {
-        locked.is_deferred_in(&self.level().host.workspace)
+    async fn needs_locks(&self, locked: &LockedRows, part: (usize, usize)) -> SqlResult<bool> {
+        let (frame, host) = (self.frame()?, self.level().host.clone());
+        locked.needs_locks(&frame, &host, part).await
     }
 
     /// [`LockedRows::claim`] for a routine, which also locks ahead.
     async fn claim(&self, locked: &LockedRows, (passed, wanted): (usize, usize)) -> SqlResult<Changes> {
-        let (frame, workspace) = (self.frame()?, self.level().host.workspace.clone());
-        if passed > 0 && self.takes_locks(locked) {
+        let (frame, host) = (self.frame()?, self.level().host.clone());
+        if passed > 0 && locked.is_deferred_in(&host.workspace) {
             Box::pin(locked.lock_ahead(&frame, passed)).await?;
         }
-        locked.claim(&frame, &workspace, (passed, wanted)).await
+        locked.claim(&frame, &host, (passed, wanted)).await
     }
 
     /// Moves a cursor. Returns its columns, the rows unless it is MOVE, and their number.
@@ -208,7 +209,9 @@ impl Spi {
         let query = &cursor.query;
         let changes = match cursor.to_claim(direction) {
             // No enclosing statement would restart.
-            Some((locked, part)) if self.locks_by_statement() && self.takes_locks(locked) => {
+            Some((locked, part))
+                if self.locks_by_statement() && Box::pin(self.needs_locks(locked, part)).await? =>
+            {
                 Box::pin(self.until_current(&locked.prepared, || self.claim(locked, part))).await?
             }
             Some((locked, part)) => Box::pin(self.claim(locked, part)).await?,

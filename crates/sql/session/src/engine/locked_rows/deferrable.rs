@@ -3,29 +3,38 @@
 //! A recheck is PostgreSQL's EvalPlanQual. It has one row for each input of the query's joins: the
 //! newest version for a locked table, and otherwise the candidate's *partners*, which the query
 //! returns as hidden columns. NULLs stand for a row that an outer join has not found. Only a query
-//! that does defer its locks is planned with partners, so they cost other statements nothing.
+//! that is read in parts is planned with partners, so they cost other statements nothing.
+//!
+//! A query with a LIMIT that must lock its rows first still defers the locks of those that move up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_sql_executor::Deferral;
-use meridian_sql_ir::catalog::Table;
+use meridian_sql_executor::Noting;
+use meridian_sql_ir::catalog::{Catalog, Routine, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::logical::{
-    ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, has_subquery,
-    visit_deep,
+    ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, free_columns,
+    has_subquery, visit_deep,
 };
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, Type};
 
-/// A query whose locking clause can be deferred.
+/// A query whose locking clause can be deferred, if only for the rows beyond its LIMIT.
 pub(in crate::engine) struct Deferrable {
     /// `None`: it [skips](can_skip_changes) the rows that have changed.
     pub(super) recheck: Option<Recheck>,
     /// The query, if it has partners or a LIMIT. Its rows end with the partners.
     query: Option<Query>,
     is_limited: bool,
+    /// Only the rows beyond its LIMIT can be deferred.
+    locks_first: bool,
+    /// Whether its partners cannot fail, and are the same with a higher LIMIT.
+    has_certain_partners: bool,
+    /// Whether it matters how often its results are computed. Only rechecks then do that again.
+    pub(super) has_effects: bool,
+    routines: Vec<Arc<Routine>>,
 }
 
 /// What a query returns for one candidate.
@@ -35,7 +44,7 @@ pub(super) struct Recheck {
     partners: Vec<QueryColumn>,
     /// In the order of the locking clause.
     pub(super) locked: Vec<LockedScan>,
-    /// Whether it has a subquery that reads a relation.
+    /// Whether it has a subquery that reads a relation, or a function that may.
     pub(super) reads_tables: bool,
 }
 
@@ -54,28 +63,61 @@ impl Deferrable {
         while let Plan::Project(input, _) | Plan::With(_, input) = clause {
             clause = input;
         }
-        let Plan::Lock(input, _) = clause else {
+        let Plan::Lock(input, locks) = clause else {
             return None;
         };
-        let is_limited = matches!(&**input, Plan::Limit(_, limit) if limit.count.is_some());
-        let recheck = Recheck::of(query);
+        let limit = match &**input {
+            Plan::Limit(_, limit) => Some(limit),
+            _ => None,
+        };
+        let is_limited = limit.is_some_and(|limit| limit.count.is_some());
+        let has_effects = has_node(&query.plan, |node| waits(node) || node.is_volatile_node());
+        let recheck = (is_limited || !has_effects).then(|| Recheck::of(query)).flatten();
         let partners: &[QueryColumn] = match &recheck {
             Some(recheck) => &recheck.partners,
             None if can_skip_changes(&query.plan) => &[],
             None => return None,
         };
-        if is_limited && !can_join_again(&query.plan, partners) {
+        let has_effects = has_effects && recheck.is_some();
+        let has_certain_partners = !is_limited || can_join_again(&query.plan, partners);
+        let locks_first =
+            has_effects || !has_certain_partners || limit.is_some_and(|limit| !can_defer(limit, locks));
+        if locks_first && !is_limited {
             return None;
         }
+        let mut routines = Vec::new();
+        query.plan.visit_exprs(&mut |node| {
+            if let Kind::Routine { callee, .. } = &node.kind {
+                routines.push(callee.routine.clone());
+            }
+        });
         let query = (is_limited || !partners.is_empty()).then(|| Query {
             plan: query.plan.clone(),
             columns: [&query.columns[..], partners].concat(),
         });
-        Some(Self {
+        let deferrable = Self {
             recheck,
             query,
             is_limited,
-        })
+            locks_first,
+            has_certain_partners,
+            has_effects,
+            routines,
+        };
+        // A refill evaluates the conditions and sort keys again, also for the known rows.
+        let repeats_effects = has_effects && has_node(&deferrable.with_limit(0)?.plan, waits);
+        (!repeats_effects).then_some(deferrable)
+    }
+
+    /// Whether one of its routines may write. A fetch must not run that again.
+    pub(super) fn may_write(&self, catalog: &Catalog) -> bool {
+        self.routines
+            .iter()
+            .any(|routine| catalog.observes_writes(routine))
+    }
+
+    pub(super) fn locks_first(&self) -> bool {
+        self.locks_first
     }
 
     /// How many copies of the query it keeps, and the plan with partners.
@@ -85,16 +127,23 @@ impl Deferrable {
             + usize::from(self.with_partners().is_some())
     }
 
-    pub(super) fn deferral(&self) -> Deferral {
-        Deferral {
-            partners: self.recheck.as_ref().map_or(0, |recheck| recheck.partners.len()),
+    /// How many partners a recheck needs.
+    pub(super) fn partners(&self) -> usize {
+        self.recheck.as_ref().map_or(0, |recheck| recheck.partners.len())
+    }
+
+    /// What its first run notes.
+    pub(super) fn noting(&self, is_deferred: bool) -> Noting {
+        Noting {
+            is_deferred,
+            partners: self.with_partners().map_or(0, |_| self.partners()),
             keeps_results: self.is_limited,
         }
     }
 
-    /// The query for the candidates, if they have partners.
+    /// The query for its first run, if that has partners.
     pub(super) fn with_partners(&self) -> Option<&Query> {
-        self.query.as_ref().filter(|_| self.deferral().partners > 0)
+        (self.query.as_ref()).filter(|_| self.has_certain_partners && self.partners() > 0)
     }
 
     pub(super) fn is_limited(&self) -> bool {
@@ -109,7 +158,15 @@ impl Deferrable {
 
     /// The query for [further candidates](meridian_sql_executor::Candidates::extended).
     pub(super) fn with_limit(&self, count: usize) -> Option<Query> {
-        let mut query = without_locks(self.query.clone()?);
+        let mut query = self.query.clone()?;
+        if self.has_effects {
+            query.columns.drain(..query.columns.len() - self.partners());
+        }
+        let mut query = without_locks(query);
+        if self.has_effects {
+            let mut used = query.columns.iter().map(|column| column.id).collect();
+            drop_unused(&mut query.plan, &mut used);
+        }
         if let Plan::Limit(_, limit) = below_results(&mut query.plan) {
             limit.count = Some(row_count(count));
         }
@@ -125,7 +182,7 @@ impl Recheck {
             return None;
         };
         *clause = match *input {
-            Plan::Limit(rows, limit) if can_refill(&limit, &locks) => *rows,
+            Plan::Limit(rows, limit) if limit.with_ties.is_none() => *rows,
             rows => rows,
         };
         let keys = locks.iter().flat_map(|lock| &lock.key).filter_map(Expr::as_var);
@@ -151,7 +208,10 @@ impl Recheck {
         let locked: Vec<LockedScan> = locks.into_iter().map(scan_of).collect::<Option<_>>()?;
         let given = partners.iter().chain(locked.iter().flat_map(|scan| &scan.used));
         give_parameters(&mut query.plan, &Vec::from_iter(given));
-        let mut reads_tables = false;
+        let mut reads_tables = has_node(
+            &query.plan,
+            |node| matches!(&node.kind, Kind::Routine { callee, .. } if callee.routine.volatility == Volatility::Stable),
+        );
         query
             .plan
             .visit(&mut |operator| reads_tables |= matches!(operator, Plan::Scan(..) | Plan::System(..)));
@@ -324,12 +384,37 @@ fn without_locks(mut query: Query) -> Query {
     query
 }
 
-/// Whether the rows after a limit are all that can take the place of skipped ones. Under SKIP
-/// LOCKED, an OFFSET counts only free rows. The count must be known before the query runs, and a
-/// subquery may need its WITH queries.
-fn can_refill(limit: &Limit, locks: &[RowLock]) -> bool {
-    limit.with_ties.is_none()
-        && !limit.count.as_ref().is_some_and(has_subquery)
+/// Removes the computed columns above the joins that nothing uses. The optimizer would keep the
+/// volatile ones.
+fn drop_unused(plan: &mut Plan, used: &mut ColumnSet) {
+    if !matches!(plan, Plan::Project(..)) {
+        plan.exprs(&mut |expr| used.extend(free_columns(expr)));
+    }
+    with_stack(|| match plan {
+        Plan::Project(input, computed) => {
+            for (id, value) in computed.iter().rev() {
+                if used.contains(id) {
+                    used.extend(free_columns(value));
+                }
+            }
+            computed.retain(|(id, _)| used.contains(id));
+            drop_unused(input, used);
+            *plan = input.take().project(std::mem::take(computed));
+        }
+        Plan::Limit(input, _)
+        | Plan::Sort(input, _)
+        | Plan::Filter(input, _)
+        | Plan::Barrier(input)
+        | Plan::With(_, input) => drop_unused(input, used),
+        _ => {}
+    });
+}
+
+/// Whether the rows of a limit can be found without their locks. Under SKIP LOCKED, an OFFSET
+/// counts only free rows. The count must be known before the query runs, and a subquery may need
+/// its WITH queries.
+fn can_defer(limit: &Limit, locks: &[RowLock]) -> bool {
+    !limit.count.as_ref().is_some_and(has_subquery)
         && (limit.offset.is_none() || locks.iter().all(|lock| lock.wait != LockWait::Skip))
 }
 
@@ -373,8 +458,8 @@ fn can_join_again(plan: &Plan, partners: &[QueryColumn]) -> bool {
     !has_join || is_certain && limits == 1
 }
 
-/// Whether a later statement can run parts of a query again, with the same results and no effects.
-/// A routine would use that statement's catalog, and a transition table may be gone.
+/// Whether a later statement can run the operators of a query again. A transition table may be gone
+/// by then.
 fn is_repeatable(plan: &Plan) -> bool {
     let (mut clauses, mut is_pure, mut defined) = (0, true, BTreeSet::new());
     plan.visit(&mut |operator| match operator {
@@ -385,14 +470,18 @@ fn is_repeatable(plan: &Plan) -> bool {
         Plan::Cte(id, _) => is_pure &= defined.contains(id),
         _ => {}
     });
-    plan.visit_exprs(&mut |node| {
-        let waits = match &node.kind {
-            Kind::Call { function, .. } => matches!(function.implementation, Implementation::Waiting(_)),
-            kind => matches!(kind, Kind::Routine { .. }),
-        };
-        is_pure &= !waits && !node.is_volatile_node();
-    });
     is_pure && clauses == 1
+}
+
+fn has_node(plan: &Plan, test: impl Fn(&Expr) -> bool) -> bool {
+    let mut is_found = false;
+    plan.visit_exprs(&mut |node| is_found |= test(node));
+    is_found
+}
+
+/// Whether a node calls a function that uses the session or the store, such as `nextval`.
+fn waits(node: &Expr) -> bool {
+    matches!(&node.kind, Kind::Call { function, .. } if matches!(function.implementation, Implementation::Waiting(_)))
 }
 
 /// Whether a query takes from a queue with SKIP LOCKED. It needs no recheck, because it may leave a

@@ -18,14 +18,18 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::deferrable::{Deferrable, LockedScan};
 use crate::engine::frame::Frame;
+use crate::engine::routines::RoutineRuntime;
+use crate::engine::statistics::scanned_tables;
 
 pub(super) struct Origin {
-    query: Arc<Deferrable>,
+    pub(super) query: Arc<Deferrable>,
     env: Arc<Env>,
     search_path: Arc<[Oid]>,
     snapshot: u64,
     /// The transaction's own writes by then, if the query [reads again](Deferrable::reads_again).
     moment: Option<Moment>,
+    /// It had bulk loads, which no reader of an earlier snapshot has.
+    has_loads: bool,
     /// Whether a row can be followed to a new primary key. That needs the pointers of all nodes.
     can_follow: bool,
     /// Reads that snapshot, once the transaction has left it.
@@ -51,6 +55,7 @@ impl Origin {
     pub(super) fn new(query: Arc<Deferrable>, frame: &Frame, env: Arc<Env>, workspace: &Workspace) -> Self {
         Self {
             moment: query.reads_again().then(|| workspace.moment()),
+            has_loads: workspace.has_loads(),
             query,
             env,
             search_path: frame.search_path.clone(),
@@ -141,9 +146,10 @@ impl Origin {
     }
 
     /// A frame inside that of a fetch, with the environment of the query. If the query reads again,
-    /// its scans see what they saw at first.
+    /// its scans see what they saw at first. After a bulk load, they see later commits too.
     async fn frame(&self, fetching: &Frame, workspace: &Arc<Workspace>) -> SqlResult<Frame> {
         let run = match &self.moment {
+            Some(moment) if self.has_loads => fetching.run.reading(workspace.view_at(moment)),
             Some(moment) => fetching
                 .run
                 .reading(self.reader(workspace).await?.view_at(moment)),
@@ -161,13 +167,26 @@ impl Origin {
     pub(super) async fn first_rows(
         &self,
         fetching: &Frame,
-        workspace: &Arc<Workspace>,
+        host: &RoutineRuntime,
         count: usize,
     ) -> SqlResult<Vec<Row>> {
         let query = self.query.with_limit(count);
         let query = query.ok_or_else(|| SqlError::internal("a query without LIMIT has no further rows"))?;
-        let frame = self.frame(fetching, workspace).await?;
+        if self.has_loads {
+            let scanned = scanned_tables(&query.plan);
+            let is_scanned = |table: &Table| scanned.iter().any(|known| known.oid == table.oid);
+            if self
+                .env
+                .catalog
+                .differing_tables(&fetching.env.catalog)
+                .any(is_scanned)
+            {
+                return Err(altered());
+            }
+        }
+        let frame = self.frame(fetching, &host.workspace).await?;
         let (plan, _) = frame.optimize(query)?;
+        let _kept = host.keep_catalogs();
         frame.run.rows(&plan, frame.env.clone()).try_concat().await
     }
 
@@ -175,7 +194,7 @@ impl Origin {
     pub(super) async fn recheck(
         &self,
         fetching: &Frame,
-        workspace: &Arc<Workspace>,
+        host: &RoutineRuntime,
         mut keys: &[Datum],
         partners: &[Datum],
     ) -> SqlResult<Option<Row>> {
@@ -195,7 +214,7 @@ impl Origin {
             params.extend(row);
         }
         params.extend_from_slice(&self.env.params);
-        let mut frame = self.frame(fetching, workspace).await?;
+        let mut frame = self.frame(fetching, &host.workspace).await?;
         let plan = match self.plan.get() {
             Some(plan) => plan,
             None => {
@@ -217,6 +236,7 @@ impl Origin {
             params: params.into(),
             ..Env::clone(&self.env)
         };
+        let _kept = host.keep_catalogs();
         let rows: Vec<Row> = frame.run.rows(plan, Arc::new(env)).try_concat().await?;
         Ok(rows.into_iter().next())
     }
@@ -239,6 +259,11 @@ impl Origin {
     }
 }
 
+fn altered() -> SqlError {
+    let cause = "The table of the query has been altered since its first row.";
+    Refusal::Outdated.error().detail(cause)
+}
+
 /// The query for one row of a locked table.
 fn lookup(scan: &LockedScan, key: &[Datum], frame: &Frame) -> SqlResult<Query> {
     // Others may have rebuilt an index, and a portal stops no change of its transaction.
@@ -248,8 +273,7 @@ fn lookup(scan: &LockedScan, key: &[Datum], frame: &Frame) -> SqlResult<Query> {
         None => now.clone(),
     });
     let now = now.filter(|now| is_stored_alike(&scan.table, now));
-    let cause = "The table of the query has been altered since its first row.";
-    let table = now.ok_or_else(|| Refusal::Outdated.error().detail(cause))?;
+    let table = now.ok_or_else(altered)?;
     let mut binder = frame.binder("");
     let conditions = scan.key.iter().zip(key).map(|(column, value)| {
         let value = Expr::constant(value.clone(), column.ty);

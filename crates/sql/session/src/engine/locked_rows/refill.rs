@@ -20,6 +20,10 @@ pub(super) struct Refill(Mutex<State>);
 struct State {
     /// They only ever get further ones at their end.
     candidates: Arc<Candidates>,
+    /// The number of the first one that the reader can get.
+    start: usize,
+    /// The LIMIT of the last further run.
+    asked: usize,
     /// The query has no others.
     is_complete: bool,
     /// For each claimed row, its candidate's number. Those beyond the reader's position are void.
@@ -27,9 +31,11 @@ struct State {
 }
 
 impl Refill {
-    pub(super) fn new(candidates: Arc<Candidates>) -> Self {
+    pub(super) fn new(candidates: Arc<Candidates>, start: usize) -> Self {
         Self(Mutex::new(State {
             candidates,
+            start,
+            asked: 0,
             is_complete: false,
             taken: Vec::new(),
         }))
@@ -39,7 +45,10 @@ impl Refill {
     pub(super) fn after(&self, passed: usize) -> (Arc<Candidates>, usize) {
         let state = self.0.lock();
         let last = state.taken.iter().take(passed).next_back();
-        (state.candidates.clone(), last.map_or(0, |last| last + 1))
+        (
+            state.candidates.clone(),
+            last.map_or(state.start, |last| last + 1),
+        )
     }
 
     /// Finds candidates for `wanted` rows of the reader, from the number `first` on.
@@ -92,20 +101,21 @@ impl Refill {
         claim: &Claim<'_>,
         origin: &Origin,
     ) -> SqlResult<Arc<Candidates>> {
-        let (frame, mut count) = (claim.frame, 2 * known.keys().len() + MIN_FURTHER);
-        let rows = match origin.first_rows(frame, claim.workspace, count).await {
+        let passed = known.keys().len().max(self.0.lock().asked);
+        let (frame, mut count) = (claim.frame, 2 * passed + MIN_FURTHER);
+        let rows = match origin.first_rows(frame, claim.host, count).await {
             // The cause may be a row that the LIMIT never reaches.
             Err(error) if may_be_avoidable(&error) => {
                 tracing::debug!(code = error.code, "a LIMIT is refilled without spare rows");
-                count = known.keys().len() + missing;
-                origin.first_rows(frame, claim.workspace, count).await?
+                count = passed + missing;
+                origin.first_rows(frame, claim.host, count).await?
             }
             rows => rows?,
         };
         let is_complete = rows.len() < count;
-        let candidates = Arc::new(known.extended(rows, frame.run.memory.hold())?);
+        let candidates = Arc::new(known.extended(rows, origin.query.partners(), frame.run.memory.hold())?);
         let mut state = self.0.lock();
-        (state.candidates, state.is_complete) = (candidates.clone(), is_complete);
+        (state.candidates, state.asked, state.is_complete) = (candidates.clone(), count, is_complete);
         Ok(candidates)
     }
 }

@@ -20,7 +20,7 @@ use super::spi::Present;
 use super::{Embedded, Spi};
 use crate::engine::cursor::{CountedRows, CursorPlan, LoopRows};
 use crate::engine::frame::Frame;
-use crate::engine::locked_rows::LockedRows;
+use crate::engine::locked_rows::{LockedRows, LoopQuery};
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
@@ -34,6 +34,8 @@ pub(crate) struct Opened {
     pub(crate) changed: Option<u64>,
     /// For the query of a cursor that locks.
     pub(crate) locked: Option<Arc<LockedRows>>,
+    /// For that of a loop, if it also has a LIMIT.
+    pub(crate) limited: Option<Box<LoopQuery>>,
 }
 
 /// The rows for a cursor, or the query that will give them.
@@ -77,6 +79,7 @@ impl Unread {
             rows: frame.open(&planned.statement).await?,
             changed: None,
             locked: None,
+            limited: None,
         };
         let Collected { rows, held, .. } = opened.collect(frame.run.memory.hold(), usize::MAX).await?;
         Ok(CountedRows { rows, held })
@@ -116,6 +119,7 @@ impl Opened {
             rows: stream::iter((!rows.is_empty()).then_some(Ok(rows))).boxed(),
             changed: None,
             locked: None,
+            limited: None,
         }
     }
 }
@@ -228,7 +232,7 @@ impl Spi {
                 None => Demand::Loop,
             };
             let own = LoopRows::new(cursor, self.level().host.workspace.clone());
-            opened.rows = own.unchanged(opened.rows, demand, self.is_open());
+            opened.rows = own.unchanged(opened.rows, opened.limited.take(), demand, self.is_open());
         }
         Ok(opened)
     }
@@ -344,7 +348,15 @@ impl Spi {
             false => NestedCall::begin(frame, &statement.prepared.statement),
         };
         let is_kept = matches!(reading, Reading::Streaming | Reading::UntilExit);
-        let mut locked = None;
+        let (mut locked, mut limited) = (None, None);
+        // After a COMMIT, no enclosing statement would restart for a row that moves up.
+        if properties.deferrable.is_some()
+            && (is_kept || reading == Reading::Buffered)
+            && !self.locks_by_statement()
+        {
+            let host = self.level().host.clone();
+            limited = Box::pin(LoopQuery::of(frame, &planned.statement, host)).await?;
+        }
         let rows: Rows<'static> = if is_change && planned.columns.is_none() {
             let done = frame.execute(&planned.statement).await;
             self.follow_transaction();
@@ -386,6 +398,7 @@ impl Spi {
             rows,
             changed: (is_change && !is_query).then(|| frame.run.affected.load(Ordering::Relaxed)),
             locked,
+            limited,
         };
         Ok(opened.counted(call))
     }

@@ -205,6 +205,7 @@ impl<'a> RoutineStatement<'a> {
                 .then(|| fields_of(&nested.planned.columns)),
             changed: None,
             locked: None,
+            limited: None,
         };
         Ok("EXECUTE")
     }

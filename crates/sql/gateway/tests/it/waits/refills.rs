@@ -1,0 +1,163 @@
+//! A row that its own transaction has changed does not count against the LIMIT of a query that has
+//! locked its rows first.
+
+use super::script::{Sessions, connect, read_committed};
+
+const ROWS: &str = "
+    a: INSERT INTO t SELECT i, 10 * i FROM generate_series(5, 200) i
+    a: CREATE TABLE pair AS SELECT i / 2 AS id, i AS x FROM generate_series(2, 401) i
+    a: CREATE FUNCTION same(i int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN i; END'";
+
+/// Each returns 10, 20 and 30.
+const QUERIES: [&str; 6] = [
+    "SELECT same(n) FROM t WHERE n > 0 ORDER BY id LIMIT 3 FOR UPDATE",
+    "SELECT n FROM t WHERE same(n) > 0 ORDER BY id LIMIT 3 FOR UPDATE",
+    "SELECT n FROM t WHERE n > 0 ORDER BY id + random() / 2 LIMIT 3 FOR UPDATE",
+    "SELECT n FROM t WHERE n > 0 ORDER BY id LIMIT (SELECT min(x) + 1 FROM pair) FOR UPDATE",
+    "SELECT n FROM t WHERE n > 0 ORDER BY id OFFSET 0 LIMIT 3 FOR UPDATE SKIP LOCKED",
+    "SELECT n FROM t JOIN (SELECT id, count(*) FROM pair GROUP BY id) s USING (id) \
+        WHERE n > count ORDER BY id LIMIT 3 FOR UPDATE OF t",
+];
+
+#[tokio::test]
+async fn later_rows_move_up_at_every_level() {
+    for (mut sessions, level) in [
+        (Sessions::read_committed().await, ""),
+        (
+            Sessions::read_committed().await,
+            "ISOLATION LEVEL REPEATABLE READ",
+        ),
+        (Sessions::by_default().await, ""),
+    ] {
+        sessions.run(ROWS).await;
+        let plain = "SELECT n FROM t ORDER BY id LIMIT 3 FOR UPDATE";
+        for query in QUERIES.into_iter().chain([plain]) {
+            let script = format!(
+                "
+                a: BEGIN {level}; DECLARE k CURSOR FOR {query}; FETCH k => 10
+                a: UPDATE t SET n = n WHERE id = 2 OR id BETWEEN 4 AND 100; INSERT INTO t VALUES (0, 5)
+                a: FETCH k => 30
+                a: FETCH ALL k => 1010
+                b: SELECT min(id) FROM (SELECT id FROM t WHERE id > 100 FOR UPDATE SKIP LOCKED) free => 102
+                a: DELETE FROM t WHERE id = 0; COMMIT"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_row_that_moves_up_is_awaited_and_rechecked() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    for query in QUERIES.iter().filter(|query| !query.contains("SKIP")) {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR {query}; DELETE FROM t WHERE id < 3
+            b: INSERT INTO t VALUES (0, 5); DELETE FROM t WHERE id = 4; UPDATE t SET n = 0 WHERE id = 5
+            b: BEGIN; UPDATE t SET n = 61 WHERE id = 6
+            a: FETCH k => 30
+            a: FETCH k => waits
+            b: COMMIT
+            a resumes => 61
+            a: UPDATE t SET n = 62 WHERE CURRENT OF k RETURNING id => 6
+            a: FETCH ALL k => 70
+            a: COMMIT; DELETE FROM t WHERE id < 7; INSERT INTO t SELECT i, 10 * i FROM generate_series(1, 6) i"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_volatile_column_is_computed_once_for_each_row() {
+    read_committed(
+        "
+        a: CREATE SEQUENCE s
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id, nextval('s') FROM t ORDER BY id LIMIT 2 FOR UPDATE
+        a: DELETE FROM t WHERE id = 1
+        a: FETCH ALL k => 2|2 3|3
+        a: COMMIT; SELECT nextval('s') => 4",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_join_goes_on_with_the_next_partner() {
+    let script = format!(
+        "{ROWS}
+        a: BEGIN ISOLATION LEVEL REPEATABLE READ
+        a: DECLARE k CURSOR FOR SELECT x FROM t JOIN pair USING (id) ORDER BY x LIMIT 3 FOR UPDATE OF t
+        a: DELETE FROM t WHERE id = 1; DELETE FROM pair
+        a: FETCH ALL k => 4 5 6
+        a: COMMIT"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_queue_does_not_go_back_to_the_rows_that_it_has_passed() {
+    let script = format!(
+        "{ROWS}
+        b: BEGIN; SELECT count(*) FROM (SELECT FROM t WHERE id <= 100 OR id = 104 FOR UPDATE) busy => 101
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM t ORDER BY id OFFSET 1 LIMIT 2 FOR UPDATE SKIP LOCKED
+        a: FETCH k => 102
+        a: DELETE FROM t WHERE id = 103
+        a: FETCH ALL k => 105"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn the_rows_of_a_bulk_load_move_up() {
+    read_committed(
+        "
+        a: BEGIN; CREATE TABLE copy AS TABLE t
+        a: DECLARE k CURSOR FOR SELECT id FROM copy ORDER BY id LIMIT 2 FOR UPDATE
+        b: INSERT INTO child VALUES (1)
+        a: DELETE FROM copy WHERE id IN (1, 3); FETCH ALL k => 2 4
+        a: COMMIT",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn later_rows_move_up_in_a_portal() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let mut client = connect(sessions.config()).await;
+    for query in QUERIES.into_iter().filter(|query| !query.contains("same")) {
+        let transaction = client.transaction().await.unwrap();
+        let portal = transaction.bind(query, &[]).await.unwrap();
+        let fetch = async |limit| {
+            let rows = transaction.query_portal(&portal, limit).await.unwrap();
+            Vec::<i32>::from_iter(rows.iter().map(|row| row.get(0)))
+        };
+        assert_eq!(fetch(1).await, [10]);
+        let change = "DELETE FROM t WHERE id = 2";
+        transaction.batch_execute(change).await.unwrap();
+        assert_eq!(fetch(0).await, [30, 40], "{query}");
+        transaction.rollback().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn later_rows_move_up_in_the_loops_of_routines() {
+    let query = "SELECT id FROM t ORDER BY id LIMIT 12 FOR UPDATE";
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        sessions.run(ROWS).await;
+        for (before, rows, exit) in [
+            ("", query, ""),
+            ("", query, "EXIT WHEN r.id = 0;"),
+            ("", "k", ""),
+            ("COMMIT;", "k", ""),
+        ] {
+            let script = format!(
+                "a: DO $$ DECLARE k CURSOR FOR {query}; r record; got int[]; BEGIN {before} \
+                    FOR r IN {rows} LOOP got := got || r.id; \
+                    UPDATE t SET n = n WHERE id IN (11, 13) AND r.id = 1; {exit} END LOOP; \
+                    ASSERT got[10:] = '{{10, 12, 14}}', got::text; END $$"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}

@@ -11,6 +11,7 @@ mod definitions;
 mod demand;
 mod exclusion;
 mod far_owners;
+mod fetched_functions;
 mod groups;
 mod hot_rows;
 mod large_objects;

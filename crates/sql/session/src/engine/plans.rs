@@ -295,8 +295,9 @@ impl Bound {
             query.plan.visit_exprs(&mut |node| {
                 properties.writes |= matches!(&node.kind, Kind::Call { function, .. }
                     if meridian_sql_executor::writes_large_objects(function));
+                // Any routine may call a volatile one, whose writes need their locks.
                 properties.writes |= matches!(&node.kind, Kind::Routine { callee, .. }
-                    if callee.routine.volatility == Volatility::Volatile);
+                    if callee.routine.volatility == Volatility::Volatile || catalog.observes_writes(&callee.routine));
             });
         }
         if properties.locks && matches!(to, Destination::Client | Destination::RoutineCursor) {

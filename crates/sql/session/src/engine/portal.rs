@@ -16,6 +16,7 @@ use super::frame::Frame;
 use super::locked_rows::{Changes, LockedRows};
 use super::plans::Properties;
 use super::replay::Checksum;
+use super::routines::Fetches;
 use super::statement::Command;
 
 /// The prefetch limit of a session.
@@ -112,10 +113,16 @@ impl OpenPortal {
         Self::new(rows, command)
     }
 
-    /// Whether it may still read from the snapshot of its statement.
+    /// Its run, if that reads its snapshot in a transaction of its own.
+    pub(super) fn run_apart(&self) -> Option<&Arc<ExecutionContext>> {
+        self.run.as_ref().filter(|run| Fetches::of(run).is_some())
+    }
+
+    /// Whether it may still read from the snapshot of the session's transaction.
     pub(super) fn is_reading(&self) -> bool {
         self.command == Command::Select
             && self.run.is_some()
+            && self.run_apart().is_none()
             && !self.has_ended
             && !self.is_spooled
             && self.failure.is_none()
@@ -201,7 +208,7 @@ impl OpenPortal {
 
     /// Prefetches rows while there is room, in bytes, and hides later writes from the rest.
     pub(super) async fn read_ahead(&mut self, room: &mut usize, memory: Memory) {
-        while !self.has_ended && self.failure.is_none() && *room > 0 {
+        while !self.has_ended && self.failure.is_none() && *room > 0 && self.run_apart().is_none() {
             match self.next().await {
                 Ok(Some(rows)) => {
                     let held = self.held.get_or_insert_with(|| memory.hold());

@@ -17,6 +17,7 @@
 //! | `sql`, `simple_functions` | bodies in SQL; those of one expression |
 //! | `interpreter` | what bodies may call; their simple expressions and casts |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
+//! | `fetches` | the snapshots and locks of the functions that the query of a cursor calls |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
 //! A body runs within the client's statement, so a restart or a replay of that repeats it. What it
@@ -25,6 +26,7 @@
 mod at_once;
 mod detached;
 mod embedded;
+mod fetches;
 mod generation;
 pub(crate) mod inspection;
 mod interpreter;
@@ -57,6 +59,7 @@ use parking_lot::Mutex;
 pub(crate) use self::detached::call_detached;
 pub(super) use self::embedded::Captured;
 pub(crate) use self::embedded::Embedded;
+pub(super) use self::fetches::Fetches;
 pub(super) use self::spi::Kept;
 pub(crate) use self::spi::{Spi, guarded};
 pub(super) use self::statements::{CursorResult, Opened, Unread};

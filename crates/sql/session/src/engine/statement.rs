@@ -281,6 +281,10 @@ impl EngineSession {
                 if may_fetch && Box::pin(self.lock_cursors()).await? {
                     continue;
                 }
+                let frame = match &plan.properties.cursor {
+                    Some(cursor) if cursor.can_run_apart => Box::pin(self.frame_apart(frame)).await?,
+                    _ => frame,
+                };
                 let outcome = frame.start(&plan).await?;
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
                 return Ok((plan, execution));

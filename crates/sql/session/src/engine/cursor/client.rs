@@ -110,10 +110,18 @@ impl EngineSession {
         };
         let mut result = CountedRows::new(self.engine.memory_in(&self.context.memory).hold());
         let wanted = (!is_move).then_some(&mut result);
-        let count = self
-            .cursors
-            .fetch(name, (direction, changes), Caller::Client, &self.context, wanted)
-            .await?;
+        let apart = query.rows.lock().as_ref().and_then(|rows| match &rows.source {
+            Source::Portal(portal) => portal.run_apart().cloned(),
+            _ => None,
+        });
+        let (cursors, context) = (self.cursors.clone(), self.context.clone());
+        let fetch = cursors.fetch(name, (direction, changes), Caller::Client, &context, wanted);
+        let count = match apart {
+            Some(run) => Box::pin(self.serve_fetch(&run, prepared, fetch)).await?,
+            None => fetch.await?,
+        };
+        // The session changes its context in place unless another reference exists.
+        drop(context);
         self.follow_cursor(query)?;
         if is_move {
             return Ok(Execution::Done(format!("MOVE {count}")));

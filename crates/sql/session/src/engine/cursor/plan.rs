@@ -23,6 +23,9 @@ pub(in crate::engine) struct CursorPlan {
     pub(in crate::engine) is_scrollable: bool,
     /// Whether it calls a volatile routine, and locks nothing.
     pub(in crate::engine) is_volatile: bool,
+    /// Whether such a routine may use tables, and can get [snapshots](crate::engine::routines::Fetches)
+    /// of its own. A stable one would have the query's snapshot with a newer catalog.
+    pub(in crate::engine) can_run_apart: bool,
     /// Whether it calls any volatile function, also a built-in one.
     pub(super) has_effects: bool,
     /// The tables that it reads.
@@ -74,17 +77,21 @@ impl CursorPlan {
         let Self { keys, tables, .. } = Self::of_query(query, binder);
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
         let mut is_volatile = false;
-        let mut has_effects = false;
+        let (mut has_effects, mut has_observer, mut has_stable) = (false, false, false);
         query.plan.visit_exprs(&mut |node| {
             has_effects |= node.own_volatility() == Volatility::Volatile;
-            is_volatile |= matches!(&node.kind, Kind::Routine { callee, .. }
-                if callee.routine.volatility == Volatility::Volatile);
+            if let Kind::Routine { callee, .. } = &node.kind {
+                is_volatile |= callee.routine.volatility == Volatility::Volatile;
+                has_stable |= callee.routine.volatility == Volatility::Stable;
+                has_observer = has_observer || binder.catalog.observes_writes(&callee.routine);
+            }
         });
         Ok(Self {
             fields,
             values,
             is_scrollable,
             is_volatile: is_volatile && !keys.is_locking,
+            can_run_apart: is_volatile && has_observer && !has_stable && !declare.hold,
             has_effects,
             tables,
             keys,

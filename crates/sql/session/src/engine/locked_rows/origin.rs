@@ -66,9 +66,14 @@ impl Origin {
         }
     }
 
+    /// Whether the transaction still has the snapshot of the query.
+    fn is_present(&self, workspace: &Workspace) -> bool {
+        workspace.snapshot().is_none_or(|now| now == self.snapshot)
+    }
+
     /// A transaction with the snapshot of the query.
     pub(super) async fn reader<'a>(&'a self, workspace: &'a Arc<Workspace>) -> SqlResult<&'a Arc<Workspace>> {
-        if workspace.snapshot() == Some(self.snapshot) {
+        if self.is_present(workspace) {
             return Ok(workspace);
         }
         if let Some(reader) = self.reader.get() {
@@ -81,7 +86,7 @@ impl Origin {
     /// Whether others may have written one of these rows since the query began. Their values do not
     /// tell, since a row that has moved may have left its key to an equal one.
     pub(super) async fn may_differ(&self, workspace: &Workspace, keys: &[Bytes]) -> SqlResult<bool> {
-        Ok(Some(self.snapshot) != workspace.snapshot()
+        Ok(!self.is_present(workspace)
             && (!self.can_follow || self.has_writes(workspace, keys, range_of).await?))
     }
 

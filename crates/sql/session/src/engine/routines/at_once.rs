@@ -71,7 +71,7 @@ impl Spi {
         properties.writes
             && self.has_own_waits(&env.context)
             && (reading != Reading::UntilExit || plan.writes())
-            && !(properties.may_commit && self.control.is_some() && !self.is_in_subtransaction())
+            && !(properties.may_commit && self.may_commit() && !self.is_in_subtransaction())
     }
 
     /// Runs a statement to its end, and takes its locks. A utility has no `body`.

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use super::at_once::HandledWaits;
 use super::detached::Sandbox;
+use super::fetches::Fetches;
 use super::generation::Generation;
 use super::transactions::{Control, can_commit};
 use super::{Embedded, RoutineRuntime};
@@ -39,7 +40,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 pub(crate) struct Spi {
     state: Mutex<State>,
     pub(super) calls: Arc<CallStack<Self>>,
-    /// If it may end transactions.
+    /// If it may end transactions, or the query of a cursor calls it during a fetch.
     pub(super) control: Option<Arc<Control>>,
     /// How many of its blocks with handlers are running.
     pub(super) subtransactions: AtomicUsize,
@@ -143,9 +144,13 @@ impl Spi {
         env: &Env,
         routine: &Routine,
     ) -> SqlResult<Self> {
-        let control = run.control.get().filter(|_| can_commit(routine));
         let mut spi = Self::with_run(host, run.for_routine()?, env, routine)?;
-        spi.control = control.and_then(|control| control.clone().downcast().ok());
+        if let Some(fetches) = Fetches::of(run) {
+            spi.control = fetches.control().filter(|_| spi.is_volatile);
+            spi.follow_transaction();
+        } else if let Some(control) = run.control.get().filter(|_| can_commit(routine)) {
+            spi.control = control.clone().downcast().ok();
+        }
         Ok(spi)
     }
 
@@ -203,9 +208,18 @@ impl Spi {
     /// Goes on in the transaction of this frame.
     pub(super) fn move_to(&self, host: Arc<RoutineRuntime>, frame: &Frame) {
         host.calls.get_or_init(|| self.calls.clone());
-        let (run, context) = (frame.run.continuing(&self.level().run), frame.env.context.clone());
-        let level = Arc::new(Level::new(host, run, context));
-        *self.state.lock() = State::new(level, (*frame.env).clone(), Vec::new(), self.has_standard_body);
+        // A function keeps its user and settings. Those of a procedure follow the transaction.
+        let context = if self.may_commit() {
+            &frame.env.context
+        } else {
+            &self.base
+        };
+        let env = Env {
+            context: context.clone(),
+            ..(*frame.env).clone()
+        };
+        let level = Level::new(host, frame.run.continuing(&self.level().run), context.clone());
+        *self.state.lock() = State::new(Arc::new(level), env, Vec::new(), self.has_standard_body);
     }
 
     /// Ends a call that has succeeded. What it has set stays, except that SET LOCAL ends with the

@@ -144,7 +144,7 @@ fn has_locking_clause(statement: &Embedded) -> bool {
 impl Spi {
     /// Whether a query may be read in another transaction or snapshot than that of its beginning.
     fn outlasts_snapshot(&self, reader: Reader) -> bool {
-        self.control.is_some() && reader.may_commit || self.locks_by_statement()
+        self.may_commit() && reader.may_commit || self.locks_by_statement()
     }
 
     pub(super) fn frame_for(&self, prepared: &Arc<Prepared>, present: Present) -> Frame {
@@ -227,9 +227,9 @@ impl Spi {
             .and_then(|planned| planned.statement.properties.cursor.as_ref());
         if let Some(cursor) = cursor {
             // PostgreSQL fetches no row ahead where the body could commit.
-            let demand = match self.control {
-                Some(_) => Demand::First(1),
-                None => Demand::Loop,
+            let demand = match self.may_commit() {
+                true => Demand::First(1),
+                false => Demand::Loop,
             };
             let own = LoopRows::new(cursor, self.level().host.workspace.clone());
             opened.rows = own.unchanged(opened.rows, opened.limited.take(), demand, self.is_open());

@@ -47,15 +47,32 @@ use crate::engine::transaction::no_transaction;
 
 const AFTER_ENDING: NoReplay = NoReplay::Used("a procedure's COMMIT or ROLLBACK");
 
-/// Connects the procedures of one client's statement with the session.
+/// A request, and where its answer goes.
+type Asked = (Request, oneshot::Sender<SqlResult<()>>);
+
+/// Connects the procedures of one client's statement with the session, or the functions of a
+/// [fetch](super::fetches).
 pub(super) struct Control {
-    requests: mpsc::UnboundedSender<(Request, oneshot::Sender<SqlResult<()>>)>,
+    requests: mpsc::UnboundedSender<Asked>,
+    may_commit: bool,
     /// The present transaction with its newest frame, unless it is the first.
     present: Mutex<Option<(Arc<RoutineRuntime>, Frame)>>,
 }
 
+impl Control {
+    pub(super) fn new(may_commit: bool) -> (Arc<Self>, mpsc::UnboundedReceiver<Asked>) {
+        let (requests, wanted) = mpsc::unbounded();
+        let control = Self {
+            requests,
+            may_commit,
+            present: Mutex::default(),
+        };
+        (Arc::new(control), wanted)
+    }
+}
+
 /// What a body asks of the session.
-enum Request {
+pub(super) enum Request {
     /// COMMIT or ROLLBACK.
     End { is_commit: bool, is_chained: bool },
     /// A frame with a new snapshot, for a run of a statement.
@@ -93,10 +110,15 @@ fn arguments(plan: &mut Plan) -> &mut [Expr] {
 }
 
 impl Spi {
+    /// Whether it may end transactions.
+    pub(super) fn may_commit(&self) -> bool {
+        self.control.as_ref().is_some_and(|control| control.may_commit)
+    }
+
     /// Ends the transaction, and goes on in a new one.
     pub(crate) async fn end_transaction(&self, is_commit: bool, is_chained: bool) -> SqlResult<()> {
         let refused = |what: &str| SqlError::new(state::INVALID_TRANSACTION_TERMINATION, what);
-        if self.control.is_none() {
+        if !self.may_commit() {
             return Err(refused("invalid transaction termination"));
         }
         if self.is_in_subtransaction() {
@@ -137,7 +159,7 @@ impl Spi {
         }
     }
 
-    /// Whether it has ended a transaction, and is in one with READ COMMITTED.
+    /// Whether it has ended a transaction or belongs to a fetch, and has READ COMMITTED.
     pub(in crate::engine) fn locks_by_statement(&self) -> bool {
         let control = self.control.as_ref();
         control.is_some_and(|control| control.present.lock().is_some())
@@ -146,13 +168,13 @@ impl Spi {
 
     /// Whether a statement needs [`Self::restarting`]. A procedure that may commit restarts its own
     /// statements. New rows that depend on nothing leave their keys to the commit, which saves a
-    /// round trip for each. Neither holds within a block that handles errors.
+    /// round trip for each. Neither holds in a function, or within a block that handles errors.
     pub(super) fn restarts_alone(&self, planned: &StatementPlan) -> bool {
         let StatementPlan { plan, properties, .. } = planned;
         let is_exempt = || properties.may_commit || blind_insert(plan).is_some();
         self.locks_by_statement()
             && (properties.writes || self.level().host.cursors.may_lock(properties))
-            && (self.is_in_subtransaction() || !is_exempt())
+            && (self.is_in_subtransaction() || !self.may_commit() || !is_exempt())
     }
 
     /// Whether a statement that does not restart alone needs [`Self::take_snapshot`]. A value from
@@ -260,7 +282,7 @@ impl Spi {
     /// Lets the procedure of a nested CALL or DO end transactions, if this one may.
     pub(super) fn share_control(&self, frame: &Frame) {
         let control = self.control.as_ref();
-        if let Some(control) = control.filter(|_| !self.is_in_subtransaction()) {
+        if let Some(control) = control.filter(|control| control.may_commit && !self.is_in_subtransaction()) {
             frame.run.control.get_or_init(|| control.clone());
         }
     }
@@ -287,11 +309,7 @@ impl EngineSession {
         plan: &StatementPlan,
         contender: &mut Contender,
     ) -> SqlResult<Progress> {
-        let (requests, mut wanted) = mpsc::unbounded();
-        let control = Arc::new(Control {
-            requests,
-            present: Mutex::default(),
-        });
+        let (control, mut wanted) = Control::new(true);
         frame.run.control.get_or_init(|| control.clone());
         let mut running = pin!(frame.start(plan));
         loop {
@@ -304,40 +322,49 @@ impl EngineSession {
                     asked.ok_or_else(|| SqlError::internal("a procedure is gone"))?
                 }
             };
-            let (earlier, attempt) = match request {
-                Request::End {
-                    is_commit,
-                    is_chained,
-                } => {
-                    if !self.next_transaction(is_commit, is_chained, contender).await? {
-                        return Ok(Progress::Refused);
-                    }
-                    (Effects::default(), 0)
-                }
-                Request::Start { earlier, attempt } => {
-                    if attempt > 0 {
-                        self.cursors.undo(0, &self.context.objects)?;
-                        self.contention.restarts();
-                    }
-                    Box::pin(self.refresh_in_body(attempt > 0)).await?;
-                    (earlier, attempt)
-                }
-                Request::Lock(own, failure) => {
-                    let result = match failure {
-                        Some(error) => Err(error),
-                        None => self.lock_schema_in_body(&own).await,
-                    };
-                    _ = done.send(self.lock_after(&own, result).await);
-                    continue;
-                }
-            };
-            self.cursors.forget_undo();
-            let host = self.transaction().await?.host.clone();
-            let next = self.frame_after(&frame.prepared, Vec::new(), earlier, attempt)?;
-            *control.present.lock() = Some((host, next));
+            if let Request::End {
+                is_commit,
+                is_chained,
+            } = request
+                && !self.next_transaction(is_commit, is_chained, contender).await?
+            {
+                return Ok(Progress::Refused);
+            }
             // The body is waiting for it.
-            _ = done.send(Ok(()));
+            _ = done.send(self.serve(&control, &frame.prepared, request).await?);
         }
+    }
+
+    /// Gives a body the locks or the frame that it needs. Only the inner error is the body's.
+    pub(super) async fn serve(
+        &mut self,
+        control: &Control,
+        prepared: &Arc<Prepared>,
+        request: Request,
+    ) -> SqlResult<SqlResult<()>> {
+        let (earlier, attempt) = match request {
+            Request::End { .. } => (Effects::default(), 0),
+            Request::Start { earlier, attempt } => {
+                if attempt > 0 {
+                    self.cursors.undo(0, &self.context.objects)?;
+                    self.contention.restarts();
+                }
+                Box::pin(self.refresh_in_body(attempt > 0)).await?;
+                (earlier, attempt)
+            }
+            Request::Lock(own, failure) => {
+                let result = match failure {
+                    Some(error) => Err(error),
+                    None => self.lock_schema_in_body(&own).await,
+                };
+                return Ok(self.lock_after(&own, result).await);
+            }
+        };
+        self.cursors.forget_undo();
+        let host = self.transaction().await?.host.clone();
+        let next = self.frame_after(prepared, Vec::new(), earlier, attempt)?;
+        *control.present.lock() = Some((host, next));
+        Ok(Ok(()))
     }
 
     /// Ends a transaction of a procedure, and begins the next. Returns `false` if the client's

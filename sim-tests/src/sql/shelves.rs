@@ -6,6 +6,7 @@
 //! in every snapshot: each shelf is in the partition for its id
 //!                    ∀ label: ∃ shelf with label.shelf = shelf.id
 //!                    Σ shelf.books + Σ ledger.books = 0
+//! always: a cursor that locks returns each porter once or fails, while others move them
 //! ```
 
 pub(super) mod annex;
@@ -36,7 +37,11 @@ pub(super) const SETUP: &str = "
     CREATE TABLE shelf_low PARTITION OF shelf_rest FOR VALUES FROM (0) TO (4);
     CREATE TABLE shelf_far PARTITION OF shelf_rest FOR VALUES FROM (9) TO (10);
     CREATE TABLE label (id bigint PRIMARY KEY, shelf int NOT NULL REFERENCES shelf ON UPDATE CASCADE);
-    CREATE TABLE ledger (books int NOT NULL);";
+    CREATE TABLE ledger (books int NOT NULL);
+    CREATE TABLE porter (floor int, name int, PRIMARY KEY (floor, name)) PARTITION BY LIST (floor);
+    CREATE TABLE porter_low PARTITION OF porter FOR VALUES IN (0, 1);
+    CREATE TABLE porter_high PARTITION OF porter DEFAULT;
+    INSERT INTO porter VALUES (0, 0), (1, 1), (2, 2);";
 
 /// The rows of a detached partition return to the default one.
 pub(super) const CHANGES: &[&str] = &[
@@ -70,6 +75,9 @@ const FAULTS: &str = "SELECT
     (SELECT sum(books) FROM (SELECT books FROM shelf UNION ALL TABLE ledger) entries)";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
+    if session.level == Level::ReadCommitted && rng.random_bool(0.15) {
+        return follow_porters(session, rng, notes).await;
+    }
     let [id, other] = [(); 2].map(|()| rng.random_range(0..SHELVES));
     let text = match rng.random_range(0..11) {
         0..=2 => {
@@ -94,6 +102,24 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
         _ => format!("DELETE FROM label WHERE shelf IN ({id}, {other})"),
     };
     session.write(&text).await
+}
+
+/// Moves a porter to the next floor, and then fetches all while others do the same.
+async fn follow_porters(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
+    let name = rng.random_range(0..3);
+    let moving = format!("UPDATE porter SET floor = (floor + 1) % 4 WHERE name = {name}");
+    session.run(&moving).await?;
+    session.run("BEGIN").await?;
+    session
+        .run("DECLARE k CURSOR FOR SELECT name FROM porter ORDER BY name FOR UPDATE")
+        .await?;
+    session.think().await;
+    let rows = session.run("FETCH ALL k").await?;
+    if !rows.iter().filter_map(|row| row.first()?.as_int()).eq(0..3) {
+        let what = format!("{} has fetched the porters {rows:?}", session.name);
+        notes.report("SQL: a cursor follows its rows", what);
+    }
+    session.run("COMMIT").await.map(drop)
 }
 
 /// Creates the partition for a row that an open transaction has put into the default one, again and

@@ -23,8 +23,8 @@ pub(in crate::engine) struct CursorPlan {
     pub(in crate::engine) is_scrollable: bool,
     /// Whether it calls a volatile routine, and locks nothing.
     pub(in crate::engine) is_volatile: bool,
-    /// Whether such a routine may use tables, and can get [snapshots](crate::engine::routines::Fetches)
-    /// of its own. A stable one would have the query's snapshot with a newer catalog.
+    /// Whether a volatile routine may use tables, and can get snapshots of its own during fetches.
+    /// A stable one beside it would have the query's snapshot with a newer catalog.
     pub(in crate::engine) can_run_apart: bool,
     /// Whether it calls any volatile function, also a built-in one.
     pub(super) has_effects: bool,

@@ -1,5 +1,5 @@
-//! A FOR loop streams its rows, and [skips](crate::engine::cursor::LoopRows) those that its body has
-//! changed. They do not count against a LIMIT, so it claims as many further ones at its end.
+//! A FOR loop streams its rows, and skips those that its body has changed. They do not count
+//! against a LIMIT, so it claims as many further ones at its end.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -53,7 +53,7 @@ pub struct Candidates {
     results: Vec<Row>,
     /// The query itself has locked the rows below this number.
     first_unlocked: usize,
-    /// Further rows did not fit.
+    /// Further rows did not fit, or could not be told from these.
     is_cut: bool,
     held: Held,
 }
@@ -151,6 +151,7 @@ impl Candidates {
         }
         let key_width: usize = self.locks.iter().map(|lock| lock.key.len()).sum();
         let (mut others, has_passed_rows) = (Vec::new(), self.skips() && !self.is_deferred());
+        let mut is_cut = false;
         for mut row in rows {
             let key = row.split_off(row.len().saturating_sub(key_width));
             let joined = row.split_off(row.len().saturating_sub(width));
@@ -161,6 +162,9 @@ impl Candidates {
                         others.clear();
                     }
                 }
+                // Without their partners, any row with this key may be the known one.
+                Some(_) if width > self.noting.partners => is_cut = true,
+                _ if is_cut => {}
                 _ => others.push((key, joined, row)),
             }
         }
@@ -186,6 +190,7 @@ impl Candidates {
             partners,
             results,
             first_unlocked: self.first_unlocked.min(self.keys.len()),
+            is_cut,
             held,
             ..*self
         })
@@ -249,7 +254,7 @@ impl Candidates {
         !self.is_cut && self.results.len() == self.keys.len()
     }
 
-    /// Whether the later rows are missing, because they did not fit.
+    /// Whether the later rows are missing.
     pub fn is_cut(&self) -> bool {
         self.is_cut
     }

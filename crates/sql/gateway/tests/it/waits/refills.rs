@@ -94,6 +94,21 @@ async fn a_join_goes_on_with_the_next_partner() {
     read_committed(&script).await;
 }
 
+/// The LIMIT ends between the two partners of row 7, and each run may order these differently.
+#[tokio::test]
+async fn a_join_repeats_no_row_after_a_tie() {
+    let script = format!(
+        "{ROWS}
+        a: DO $$ DECLARE r record; got int[]; BEGIN FOR round IN 1..12 LOOP got := NULL; \
+            FOR r IN SELECT x FROM t JOIN pair USING (id) ORDER BY id, random() LIMIT 13 FOR UPDATE OF t LOOP \
+                ASSERT array_position(got, r.x) IS NULL, got::text; got := got || r.x; \
+                IF r.x = 2 THEN UPDATE t SET n = n WHERE id = 6; END IF; \
+            END LOOP; \
+            ASSERT cardinality(got) >= 11 AND 12 <> ALL (got), got::text; END LOOP; END $$"
+    );
+    read_committed(&script).await;
+}
+
 #[tokio::test]
 async fn a_queue_does_not_go_back_to_the_rows_that_it_has_passed() {
     let script = format!(

@@ -24,7 +24,7 @@ struct State {
     start: usize,
     /// The LIMIT of the last further run.
     asked: usize,
-    /// The query has no others.
+    /// No further run would find others.
     is_complete: bool,
     /// For each claimed row, its candidate's number. Those beyond the reader's position are void.
     taken: Vec<usize>,
@@ -114,6 +114,7 @@ impl Refill {
         };
         let is_complete = rows.len() < count;
         let candidates = Arc::new(known.extended(rows, origin.query.partners(), frame.run.memory.hold())?);
+        let is_complete = is_complete || candidates.is_cut();
         let mut state = self.0.lock();
         (state.candidates, state.asked, state.is_complete) = (candidates.clone(), count, is_complete);
         Ok(candidates)

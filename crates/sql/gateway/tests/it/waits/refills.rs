@@ -9,9 +9,8 @@ const ROWS: &str = "
     a: CREATE FUNCTION same(i int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN i; END'";
 
 /// Each returns 10, 20 and 30.
-const QUERIES: [&str; 6] = [
+const QUERIES: [&str; 5] = [
     "SELECT same(n) FROM t WHERE n > 0 ORDER BY id LIMIT 3 FOR UPDATE",
-    "SELECT n FROM t WHERE same(n) > 0 ORDER BY id LIMIT 3 FOR UPDATE",
     "SELECT n FROM t WHERE n > 0 ORDER BY id + random() / 2 LIMIT 3 FOR UPDATE",
     "SELECT n FROM t WHERE n > 0 ORDER BY id LIMIT (SELECT min(x) + 1 FROM pair) FOR UPDATE",
     "SELECT n FROM t WHERE n > 0 ORDER BY id OFFSET 0 LIMIT 3 FOR UPDATE SKIP LOCKED",
@@ -77,6 +76,19 @@ async fn a_volatile_column_is_computed_once_for_each_row() {
         a: DELETE FROM t WHERE id = 1
         a: FETCH ALL k => 2|2 3|3
         a: COMMIT; SELECT nextval('s') => 4",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_volatile_function_in_a_condition_is_called_once_for_each_row() {
+    read_committed(
+        "
+        a: CREATE SEQUENCE s
+        a: CREATE FUNCTION counted(i int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN RETURN nextval('s') > 0; END $$
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM t WHERE counted(id) ORDER BY id LIMIT 2 FOR UPDATE
+        a: DELETE FROM t WHERE id = 1; FETCH k => 2
+        a: MOVE ALL k; COMMIT; SELECT last_value <= 4 FROM s => t",
     )
     .await;
 }

@@ -105,7 +105,8 @@ impl Deferrable {
             routines,
         };
         // A refill evaluates the conditions and sort keys again, also for the known rows.
-        let repeats_effects = has_effects && has_node(&deferrable.with_limit(0)?.plan, waits);
+        let acts = |node: &Expr| waits(node) || is_volatile_routine(node);
+        let repeats_effects = has_effects && has_node(&deferrable.with_limit(0)?.plan, acts);
         (!repeats_effects).then_some(deferrable)
     }
 
@@ -484,14 +485,16 @@ fn waits(node: &Expr) -> bool {
     matches!(&node.kind, Kind::Call { function, .. } if matches!(function.implementation, Implementation::Waiting(_)))
 }
 
+fn is_volatile_routine(node: &Expr) -> bool {
+    matches!(node.kind, Kind::Routine { .. }) && node.is_volatile_node()
+}
+
 /// Whether a query takes from a queue with SKIP LOCKED. It needs no recheck, because it may leave a
 /// changed row to the next query, like a busy one.
 fn can_skip_changes(mut plan: &Plan) -> bool {
     let mut may_write = false;
     plan.visit(&mut |operator| may_write |= matches!(operator, Plan::Modify(_)));
-    plan.visit_exprs(&mut |node| {
-        may_write |= matches!(node.kind, Kind::Routine { .. }) && node.is_volatile_node();
-    });
+    may_write |= has_node(plan, is_volatile_routine);
     loop {
         plan = match plan {
             Plan::Project(input, columns) if !columns.iter().any(|(_, expr)| is_volatile(expr)) => input,

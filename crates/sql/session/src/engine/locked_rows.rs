@@ -102,17 +102,15 @@ impl LockedRows {
         first: Option<usize>,
     ) -> SqlResult<(Rows<'static>, Option<Arc<Self>>)> {
         let env = frame.enter(planned).await?;
-        let mut query =
-            (planned.properties.deferrable.as_ref()).filter(|query| !query.may_write(&env.catalog));
+        let query = planned.properties.deferrable.as_ref();
+        let mut query = query.filter(|query| query.can_run_again(&env.catalog, workspace));
         let mut is_deferred = false;
-        if let Some((known, first)) = query.zip(first).filter(|(query, _)| !query.locks_first()) {
+        if let Some(first) = first.filter(|_| query.is_some_and(|query| !query.locks_first())) {
             // If the reader takes all rows, the clause itself finds the free ones more cheaply.
             if frame.run.is_limited_to(&planned.plan, first, &env).await? {
                 query = None;
             } else {
-                // The rows of a bulk load are in no snapshot.
-                let misses_loads = known.reads_again() && workspace.has_loads();
-                is_deferred = !misses_loads && frame.run.can_defer(&planned.plan, &env);
+                is_deferred = frame.run.can_defer(&planned.plan, &env);
             }
         }
         let (rows, candidates) = match query.filter(|query| is_deferred || query.is_limited()) {

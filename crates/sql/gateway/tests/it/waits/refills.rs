@@ -135,13 +135,13 @@ async fn a_queue_does_not_go_back_to_the_rows_that_it_has_passed() {
 }
 
 #[tokio::test]
-async fn the_rows_of_a_bulk_load_move_up() {
+async fn no_later_commit_moves_up_after_a_bulk_load() {
     read_committed(
         "
         a: BEGIN; CREATE TABLE copy AS TABLE t
-        a: DECLARE k CURSOR FOR SELECT id FROM copy ORDER BY id LIMIT 2 FOR UPDATE
-        b: INSERT INTO child VALUES (1)
-        a: DELETE FROM copy WHERE id IN (1, 3); FETCH ALL k => 2 4
+        a: DECLARE k CURSOR FOR SELECT id FROM t WHERE id < 3 ORDER BY id LIMIT 2 FOR UPDATE
+        b: INSERT INTO t VALUES (0, 5)
+        a: DELETE FROM t WHERE id = 1; FETCH ALL k => 2
         a: COMMIT",
     )
     .await;

@@ -18,6 +18,7 @@ use meridian_sql_ir::logical::{
     ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, free_columns,
     has_subquery, visit_deep,
 };
+use meridian_sql_transaction::Workspace;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, Type};
 
@@ -110,11 +111,12 @@ impl Deferrable {
         (!repeats_effects).then_some(deferrable)
     }
 
-    /// Whether one of its routines may write. A fetch must not run that again.
-    pub(super) fn may_write(&self, catalog: &Catalog) -> bool {
-        self.routines
-            .iter()
-            .any(|routine| catalog.observes_writes(routine))
+    /// Whether a fetch can run parts of it again. No routine may write, and the rows of a bulk load
+    /// are in no snapshot.
+    pub(super) fn can_run_again(&self, catalog: &Catalog, workspace: &Workspace) -> bool {
+        let may_write = |routine: &Arc<Routine>| catalog.observes_writes(routine);
+        let misses_loads = self.reads_again() && workspace.has_loads();
+        !misses_loads && !self.routines.iter().any(may_write)
     }
 
     pub(super) fn locks_first(&self) -> bool {

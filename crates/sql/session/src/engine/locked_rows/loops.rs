@@ -39,7 +39,8 @@ impl LoopQuery {
         host: Arc<RoutineRuntime>,
     ) -> SqlResult<Option<Box<Self>>> {
         let query = planned.properties.deferrable.as_ref();
-        let Some(query) = query.filter(|query| query.is_limited() && !query.may_write(&frame.env.catalog))
+        let query = query.filter(|query| query.is_limited());
+        let Some(query) = query.filter(|query| query.can_run_again(&frame.env.catalog, &host.workspace))
         else {
             return Ok(None);
         };

@@ -19,7 +19,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use super::deferrable::{Deferrable, LockedScan};
 use crate::engine::frame::Frame;
 use crate::engine::routines::RoutineRuntime;
-use crate::engine::statistics::scanned_tables;
 
 pub(super) struct Origin {
     pub(super) query: Arc<Deferrable>,
@@ -28,8 +27,6 @@ pub(super) struct Origin {
     snapshot: u64,
     /// The transaction's own writes by then, if the query [reads again](Deferrable::reads_again).
     moment: Option<Moment>,
-    /// It had bulk loads, which no reader of an earlier snapshot has.
-    has_loads: bool,
     /// Whether a row can be followed to a new primary key. That needs the pointers of all nodes.
     can_follow: bool,
     /// Reads that snapshot, once the transaction has left it.
@@ -55,7 +52,6 @@ impl Origin {
     pub(super) fn new(query: Arc<Deferrable>, frame: &Frame, env: Arc<Env>, workspace: &Workspace) -> Self {
         Self {
             moment: query.reads_again().then(|| workspace.moment()),
-            has_loads: workspace.has_loads(),
             query,
             env,
             search_path: frame.search_path.clone(),
@@ -151,10 +147,9 @@ impl Origin {
     }
 
     /// A frame inside that of a fetch, with the environment of the query. If the query reads again,
-    /// its scans see what they saw at first. After a bulk load, they see later commits too.
+    /// its scans see what they saw at first.
     async fn frame(&self, fetching: &Frame, workspace: &Arc<Workspace>) -> SqlResult<Frame> {
         let run = match &self.moment {
-            Some(moment) if self.has_loads => fetching.run.reading(workspace.view_at(moment)),
             Some(moment) => fetching
                 .run
                 .reading(self.reader(workspace).await?.view_at(moment)),
@@ -177,18 +172,6 @@ impl Origin {
     ) -> SqlResult<Vec<Row>> {
         let query = self.query.with_limit(count);
         let query = query.ok_or_else(|| SqlError::internal("a query without LIMIT has no further rows"))?;
-        if self.has_loads {
-            let scanned = scanned_tables(&query.plan);
-            let is_scanned = |table: &Table| scanned.iter().any(|known| known.oid == table.oid);
-            if self
-                .env
-                .catalog
-                .differing_tables(&fetching.env.catalog)
-                .any(is_scanned)
-            {
-                return Err(altered());
-            }
-        }
         let frame = self.frame(fetching, &host.workspace).await?;
         let (plan, _) = frame.optimize(query)?;
         let _kept = host.keep_catalogs();
@@ -264,11 +247,6 @@ impl Origin {
     }
 }
 
-fn altered() -> SqlError {
-    let cause = "The table of the query has been altered since its first row.";
-    Refusal::Outdated.error().detail(cause)
-}
-
 /// The query for one row of a locked table.
 fn lookup(scan: &LockedScan, key: &[Datum], frame: &Frame) -> SqlResult<Query> {
     // Others may have rebuilt an index, and a portal stops no change of its transaction.
@@ -278,7 +256,8 @@ fn lookup(scan: &LockedScan, key: &[Datum], frame: &Frame) -> SqlResult<Query> {
         None => now.clone(),
     });
     let now = now.filter(|now| is_stored_alike(&scan.table, now));
-    let table = now.ok_or_else(altered)?;
+    let cause = "The table of the query has been altered since its first row.";
+    let table = now.ok_or_else(|| Refusal::Outdated.error().detail(cause))?;
     let mut binder = frame.binder("");
     let conditions = scan.key.iter().zip(key).map(|(column, value)| {
         let value = Expr::constant(value.clone(), column.ty);

@@ -287,6 +287,10 @@ impl EngineSession {
                 if may_fetch && Box::pin(self.lock_cursors()).await? {
                     continue;
                 }
+                let frame = match &plan.properties.cursor {
+                    Some(cursor) if cursor.can_run_apart => Box::pin(self.frame_apart(frame)).await?,
+                    _ => frame,
+                };
                 let outcome = frame.start(&plan).await?;
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
                 return Ok((plan, execution));
@@ -423,15 +427,13 @@ impl EngineSession {
         plan: &StatementPlan,
         first: usize,
     ) -> SqlResult<(Rows<'static>, Option<Box<Parts>>)> {
-        let workspace = &self.open.as_ref().ok_or_else(no_transaction)?.workspace;
-        let (rows, locked) = LockedRows::open(frame, plan, workspace, Some(first)).await?;
+        let host = &self.open.as_ref().ok_or_else(no_transaction)?.host;
+        let (rows, locked) = LockedRows::open(frame, plan, &host.workspace, Some(first)).await?;
         let Some(locked) = locked else {
             return Ok((rows, None));
         };
-        if first == 0 {
-            locked.lock_tables(frame).await?;
-        }
-        let changes = locked.claim(frame, workspace, (0, first)).await?;
+        locked.lock_tables(frame, first > 0).await?;
+        let changes = locked.claim(frame, host, (0, first)).await?;
         let mut parts = Box::new(Parts::new(locked));
         parts.add(first, changes);
         Ok((rows, Some(parts)))

@@ -18,9 +18,10 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::deferrable::{Deferrable, LockedScan};
 use crate::engine::frame::Frame;
+use crate::engine::routines::RoutineRuntime;
 
 pub(super) struct Origin {
-    query: Arc<Deferrable>,
+    pub(super) query: Arc<Deferrable>,
     env: Arc<Env>,
     search_path: Arc<[Oid]>,
     snapshot: u64,
@@ -32,6 +33,14 @@ pub(super) struct Origin {
     reader: OnceLock<Arc<Workspace>>,
     /// The plan of all rechecks.
     plan: OnceLock<Arc<plan::Plan>>,
+}
+
+/// Where the pointers of a row end.
+pub(super) enum Trail {
+    Found,
+    /// Another row has its last key by now.
+    Replaced,
+    LeftPartition,
 }
 
 /// The range of one row or pointer.
@@ -53,9 +62,14 @@ impl Origin {
         }
     }
 
+    /// Whether the transaction still has the snapshot of the query.
+    fn is_present(&self, workspace: &Workspace) -> bool {
+        workspace.snapshot().is_none_or(|now| now == self.snapshot)
+    }
+
     /// A transaction with the snapshot of the query.
     pub(super) async fn reader<'a>(&'a self, workspace: &'a Arc<Workspace>) -> SqlResult<&'a Arc<Workspace>> {
-        if workspace.snapshot() == Some(self.snapshot) {
+        if self.is_present(workspace) {
             return Ok(workspace);
         }
         if let Some(reader) = self.reader.get() {
@@ -68,7 +82,7 @@ impl Origin {
     /// Whether others may have written one of these rows since the query began. Their values do not
     /// tell, since a row that has moved may have left its key to an equal one.
     pub(super) async fn may_differ(&self, workspace: &Workspace, keys: &[Bytes]) -> SqlResult<bool> {
-        Ok(Some(self.snapshot) != workspace.snapshot()
+        Ok(!self.is_present(workspace)
             && (!self.can_follow || self.has_writes(workspace, keys, range_of).await?))
     }
 
@@ -109,8 +123,8 @@ impl Origin {
         Ok(layered.into_iter().chain(stored.map(|(key, _)| key)).min())
     }
 
-    /// Changes the key of a row into its last one. `false`: another row has that by now.
-    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<bool> {
+    /// Changes the key of a row into its last one.
+    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<Trail> {
         let mut range = Move::range(key, 0);
         while let Some(pointer) = self.first_write(workspace, vec![range.clone()]).await? {
             let reader = self.reader(workspace).await?;
@@ -121,14 +135,15 @@ impl Origin {
             }
             match Move::read(key, &pointer) {
                 Some(Move::To(new, step)) => (range, *key) = (Move::range(&new, step + 1), new),
-                Some(Move::Replaced) => return Ok(false),
+                Some(Move::Replaced) => return Ok(Trail::Replaced),
+                Some(Move::Left) => return Ok(Trail::LeftPartition),
                 None => {
                     let cause = "Another transaction has changed a primary key that is too long to follow.";
                     return Err(Refusal::Outdated.error().detail(cause));
                 }
             }
         }
-        Ok(true)
+        Ok(Trail::Found)
     }
 
     /// A frame inside that of a fetch, with the environment of the query. If the query reads again,
@@ -152,13 +167,14 @@ impl Origin {
     pub(super) async fn first_rows(
         &self,
         fetching: &Frame,
-        workspace: &Arc<Workspace>,
+        host: &RoutineRuntime,
         count: usize,
     ) -> SqlResult<Vec<Row>> {
         let query = self.query.with_limit(count);
         let query = query.ok_or_else(|| SqlError::internal("a query without LIMIT has no further rows"))?;
-        let frame = self.frame(fetching, workspace).await?;
+        let frame = self.frame(fetching, &host.workspace).await?;
         let (plan, _) = frame.optimize(query)?;
+        let _kept = host.keep_catalogs();
         frame.run.rows(&plan, frame.env.clone()).try_concat().await
     }
 
@@ -166,7 +182,7 @@ impl Origin {
     pub(super) async fn recheck(
         &self,
         fetching: &Frame,
-        workspace: &Arc<Workspace>,
+        host: &RoutineRuntime,
         mut keys: &[Datum],
         partners: &[Datum],
     ) -> SqlResult<Option<Row>> {
@@ -186,7 +202,7 @@ impl Origin {
             params.extend(row);
         }
         params.extend_from_slice(&self.env.params);
-        let mut frame = self.frame(fetching, workspace).await?;
+        let mut frame = self.frame(fetching, &host.workspace).await?;
         let plan = match self.plan.get() {
             Some(plan) => plan,
             None => {
@@ -208,6 +224,7 @@ impl Origin {
             params: params.into(),
             ..Env::clone(&self.env)
         };
+        let _kept = host.keep_catalogs();
         let rows: Vec<Row> = frame.run.rows(plan, Arc::new(env)).try_concat().await?;
         Ok(rows.into_iter().next())
     }

@@ -17,6 +17,7 @@
 
 mod access_path;
 mod aliases;
+mod branches;
 mod cost;
 mod ctes;
 mod estimate;

@@ -16,7 +16,7 @@ use crate::rewrite::conditions::count_nodes;
 use crate::rewrite::unique::{drop_dependent_keys, matches_once};
 
 /// Projections are not merged into larger expressions, which bounds their depth.
-const MAX_MERGED_NODES: usize = 64;
+pub(crate) const MAX_MERGED_NODES: usize = 64;
 
 /// When a plan is pruned.
 #[derive(Clone, Copy, PartialEq, Eq)]

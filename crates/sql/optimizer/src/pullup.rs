@@ -5,6 +5,7 @@ use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, ColumnSet, JoinKind, Plan, free_columns};
 
 use crate::properties::is_volatile;
+use crate::rewrite::nulls::is_null_with;
 
 /// The columns of a projection.
 type Projection = Vec<(ColumnId, Expr)>;
@@ -17,21 +18,32 @@ pub(crate) fn projections(plan: &mut Plan) {
             Plan::Join(join) => {
                 let mut needed = join.right.free_columns();
                 needed.extend(join.condition.iter().flat_map(free_columns));
-                // Above an outer join, a column of its nullable side would not be NULL.
-                if matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
-                    lift(&mut join.right, needed.clone(), &mut lifted);
+                let is_nullable = |kind| [kind, JoinKind::Full].contains(&join.kind);
+                let (nulls_left, nulls_right) = (is_nullable(JoinKind::Right), is_nullable(JoinKind::Left));
+                if join.kind.returns_right() {
+                    lift_side(&mut join.right, nulls_right, needed.clone(), &mut lifted);
                 }
-                if matches!(
-                    join.kind,
-                    JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti
-                ) {
-                    lift(&mut join.left, needed, &mut lifted);
+                if join.kind.returns_left() {
+                    lift_side(&mut join.left, nulls_left, needed, &mut lifted);
                 }
             }
             _ => return,
         }
         *plan = lifted.into_iter().rev().fold(plan.take(), Plan::project);
     });
+}
+
+/// [`lift`] for an input of a join. If the join nulls it, the columns stay that would not be NULL.
+fn lift_side(side: &mut Plan, is_nullable: bool, mut needed: ColumnSet, lifted: &mut Vec<Projection>) {
+    if is_nullable && matches!(side, Plan::Project(..)) {
+        let (nulled, mut plan) = (side.columns(), &*side);
+        while let Plan::Project(input, columns) = plan {
+            let staying = columns.iter().filter(|(_, expr)| !is_null_with(expr, &nulled));
+            needed.extend(staying.map(|(id, _)| *id));
+            plan = input;
+        }
+    }
+    lift(side, needed, lifted);
 }
 
 /// Takes the columns that are not needed from the projections at the top, outermost first.

@@ -11,6 +11,7 @@
 //! | `normalize` * | moves NOT inward, and factors common predicates out of OR |
 //! | `decorrelate` * | decorrelation: turns subqueries into joins |
 //! | `outer_joins` * | turns outer joins into inner and left ones |
+//! | `branches` | copies columns that can fail to where a condition guards them |
 //! | `pullup` | projection pull-up |
 //! | `pushdown` | predicate pushdown, as far as volatile `guards` allow it |
 //! | `implied` * | infers predicates from equalities and from OR |
@@ -45,7 +46,7 @@ use meridian_sql_types::SqlResult;
 pub(crate) use self::normalize::normalize;
 use crate::properties::has_subquery;
 use crate::prune::Stage;
-use crate::{Metadata, aliases, ctes, fold, prune, pullup, pushdown};
+use crate::{Metadata, aliases, branches, ctes, fold, prune, pullup, pushdown};
 
 /// Above the columns of the binder and of `ctes`.
 const FIRST_NEW_COLUMN: u32 = 3 << 30;
@@ -104,15 +105,26 @@ fn basic_passes(relation: &mut Relation, env: &Env) -> SqlResult<()> {
     let found = Census::of(&relation.plan);
     prune::columns(relation, Stage::BeforeFolding);
     fold::constants(&mut relation.plan, env)?;
-    if found.joins > 0 && (1..=MAX_LIFTED_PROJECTIONS).contains(&found.projections) {
-        pullup::projections(&mut relation.plan);
-    }
+    defer_columns(relation, &found);
     pushdown::predicates(&mut relation.plan, false);
     if found.projections > 1 {
         // Filters and joins no longer stand between them.
         prune::columns(relation, Stage::AfterFolding);
     }
     Ok(())
+}
+
+/// Has computed columns evaluated only for the rows and branches that need them.
+fn defer_columns(relation: &mut Relation, found: &Census) {
+    if !(1..=MAX_LIFTED_PROJECTIONS).contains(&found.projections) {
+        return;
+    }
+    if branches::copy_columns(&mut relation.plan) {
+        prune::columns(relation, Stage::AfterFolding);
+    }
+    if found.joins > 0 {
+        pullup::projections(&mut relation.plan);
+    }
 }
 
 /// What the passes share.
@@ -136,9 +148,8 @@ impl Rewriter<'_> {
         if found.has_outer_joins {
             outer_joins::simplify(plan);
         }
-        if found.joins > 0 && (1..=MAX_LIFTED_PROJECTIONS).contains(&found.projections) {
-            pullup::projections(plan);
-        }
+        defer_columns(relation, &found);
+        let plan = &mut relation.plan;
         pushdown::predicates(plan, true);
         for round in 0..found.joins.min(MAX_IMPLYING_ROUNDS) {
             if !implied::add(plan, self, round == 0) {

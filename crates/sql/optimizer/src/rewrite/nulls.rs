@@ -4,7 +4,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnSet, JoinKind, Plan};
 use meridian_sql_types::stack::with_stack;
 
-use super::conditions::can_fail;
+use super::conditions::{can_fail, is_fixed};
 
 /// Adds the columns that are not NULL if a condition is true.
 pub(super) fn add_rejected(condition: &Expr, columns: &mut ColumnSet) {
@@ -46,6 +46,20 @@ pub(super) fn add_strict(expr: &Expr, columns: &mut ColumnSet) {
         }
         _ => {}
     });
+}
+
+/// Whether an expression is NULL if all these columns are, and no part of it sees a NULL of theirs.
+/// It can then be computed above the outer join that nulls them.
+pub(crate) fn is_null_with(expr: &Expr, nulled: &ColumnSet) -> bool {
+    let is_strict = |node: &Expr| match &node.kind {
+        Kind::Var(_) | Kind::Cast { .. } | Kind::ToEnum(_) | Kind::Not(_) | Kind::Field(..) => true,
+        Kind::Subscript { .. } => true,
+        Kind::Call { function, .. } if function.is_strict => true,
+        Kind::Routine { callee, .. } => callee.routine.is_strict,
+        _ => is_fixed(node),
+    };
+    !expr.any(&mut |node| !is_strict(node))
+        && expr.any(&mut |node| node.as_var().is_some_and(|id| nulled.contains(&id)))
 }
 
 /// The columns that are NULL in no row of a plan.

@@ -12,6 +12,7 @@
 //! | `speculative` | those of them that ON CONFLICT must not hold while it waits |
 //! | `unawaited` | those of them that a statement need not await |
 //! | `group` | one request for those of several statements |
+//! | `unlocked` | those that an autocommit statement may yet need |
 //! | `removers` | the wait for those who remove the cause of an error |
 //! | `tentative` | the locks that optimistic statements take on hot rows |
 //! | `exports` | exported snapshots, whose proof is a lock |
@@ -31,6 +32,7 @@ mod speculative;
 mod tentative;
 mod turns;
 mod unawaited;
+mod unlocked;
 pub(crate) mod view;
 mod writes;
 

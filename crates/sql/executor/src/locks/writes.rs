@@ -31,6 +31,7 @@ use meridian_types::{KeyRange, Lock, LockList, LockMode};
 
 use super::speculative::SpeculativeRow;
 use super::turns::{HeldBack, Turn};
+use super::unlocked::Unlocked;
 use super::{
     Demand, MAX_MARKED_ROWS, NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event,
 };
@@ -77,9 +78,8 @@ pub(crate) struct WriteLocks {
     handlers: usize,
     /// The rows that ON CONFLICT has inserted, if they have several unique keys.
     pub(super) speculative: Vec<SpeculativeRow>,
-    /// What an autocommit statement would lock besides its first changed rows, each after so many
-    /// of these.
-    unlocked: Vec<(usize, Lock)>,
+    /// What an autocommit statement would lock besides its first changed rows.
+    unlocked: Unlocked,
     /// So many of them have gone with earlier requests.
     asked_unlocked: usize,
     /// The causes of the last violation.
@@ -239,7 +239,7 @@ impl ExecutionContext {
             run: self.number,
             locks: noted.locks.len(),
             asked: noted.asked,
-            unlocked: noted.unlocked.len(),
+            unlocked: noted.unlocked.entries().len(),
             asked_unlocked: noted.asked_unlocked,
             of_tables: noted.of_tables.len(),
             tables: noted.tables.len(),
@@ -282,9 +282,7 @@ impl ExecutionContext {
             // ON CONFLICT would hold no key of its row while it waits for an arbiter.
             self.leave_order();
         }
-        if noted.unlocked.len() < MAX_LOCKS {
-            noted.unlocked.push((rows, lock_on(key.clone(), mode)));
-        }
+        noted.unlocked.note(rows, key, mode, self.memory.budget());
     }
 
     /// Takes the locks for the writes so far, which would otherwise follow those of a later write.
@@ -293,8 +291,8 @@ impl ExecutionContext {
         if !self.locking.locks_writes {
             let rows = self.statement.changed_rows.lock().clone();
             let noted = &mut *self.statement.write_locks.lock();
-            let asked = std::mem::replace(&mut noted.asked_unlocked, noted.unlocked.len());
-            let mut all = noted.unlocked.get(asked..).unwrap_or_default().to_vec();
+            let asked = std::mem::replace(&mut noted.asked_unlocked, noted.unlocked.entries().len());
+            let mut all = noted.unlocked.entries().get(asked..).unwrap_or_default().to_vec();
             all.extend(rows.into_iter().enumerate());
             all.sort_by_key(|(position, _)| *position);
             locks.extend(all.into_iter().map(|(_, lock)| lock));

@@ -15,6 +15,8 @@ mod merge;
 mod overlap;
 mod sample;
 mod slots;
+#[path = "../../../executor/src/locks/unlocked.rs"]
+mod unlocked;
 #[path = "../../../executor/src/access/wanted.rs"]
 mod wanted;
 

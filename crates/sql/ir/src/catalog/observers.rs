@@ -128,7 +128,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// All that could be an identifier in a text, quoted or not.
-pub(super) fn names(text: &str) -> impl Iterator<Item = String> {
+pub fn names(text: &str) -> impl Iterator<Item = String> {
     let quoted = text.split('"').skip(1).map(|name| truncate_name(name).to_owned());
     quoted.chain(words(text).map(|word| truncate_name(word).to_ascii_lowercase()))
 }

@@ -12,7 +12,7 @@ use super::operator_classes::OperatorClass;
 use super::owned::Owned;
 use super::routine::Support;
 use super::words::{mentions_in, words};
-use super::{FIRST_OID, Index, IndexColumn, Object, Table, Timing, Trigger, TypeDefinition};
+use super::{Action, FIRST_OID, Index, IndexColumn, Object, Table, Timing, Trigger, TypeDefinition};
 
 /// The operators that can read a literal as `hstore` although nothing else has that type.
 const HSTORE_OPERATORS: [&str; 4] = ["%%", "%#", "#=", "->"];
@@ -54,6 +54,8 @@ pub(super) enum Term {
     Subpartitioned(Oid),
     /// The parent of a partition with a BEFORE trigger for rows that it has not inherited.
     OwnTrigger(Oid),
+    /// The parent of a partition with a check, or with any trigger that it has not inherited.
+    OwnRules(Oid),
     /// An enum, a domain, an array of one, or the object that defines any other type.
     UsesType(Oid),
     /// An extension whose types, functions or views the object may use.
@@ -79,6 +81,8 @@ pub(super) enum Group {
     Inverted,
     /// Objects that may have values of `regnamespace`, whose constants are bare names.
     SchemaValues,
+    /// Tables that declare a foreign key whose action writes them.
+    Cascades,
     /// Enums to which the open transaction has added labels.
     UncommittedEnums,
 }
@@ -118,6 +122,10 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
                 .foreign_keys
                 .iter()
                 .filter(|key| key.inherited_from.is_none());
+            let writes = |action| !matches!(action, Action::Restrict | Action::NoAction);
+            if (declared.clone()).any(|key| writes(key.on_delete) || writes(key.on_update)) {
+                terms.push(Term::Group(Group::Cascades));
+            }
             terms.extend(declared.map(super::partition::class_of));
             terms.extend(
                 table
@@ -133,6 +141,9 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
                         .map(|slot| Term::Partition(of.parent, slot)),
                 );
                 terms.extend(table.is_partitioned().then_some(Term::Subpartitioned(of.parent)));
+                if !table.checks.is_empty() || table.triggers.iter().any(|it| it.inherited_from.is_none()) {
+                    terms.push(Term::OwnRules(of.parent));
+                }
                 let is_own = |it: &Trigger| {
                     it.inherited_from.is_none() && it.is_for_rows && it.timing == Timing::Before
                 };

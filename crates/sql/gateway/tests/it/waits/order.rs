@@ -332,6 +332,94 @@ async fn a_session_lock_follows_the_writes_of_any_statement_that_reaches_it() {
     }
 }
 
+/// The key in `t` is written before the statement reaches the table whose rule locks.
+#[tokio::test]
+async fn a_session_lock_of_a_partition_or_a_cascade_follows_the_writes_before_it() {
+    let mut sessions = Sessions::read_committed().await;
+    let tables = "a: CREATE FUNCTION locks() RETURNS trigger LANGUAGE plpgsql \
+            AS 'BEGIN PERFORM pg_advisory_lock(1); RETURN NULL; END'
+        a: CREATE FUNCTION locked(n int) RETURNS int LANGUAGE plpgsql \
+            AS 'BEGIN IF n > 1 THEN PERFORM pg_advisory_lock(1); END IF; RETURN 1; END'
+        a: CREATE DOMAIN locking AS int CHECK (locked(VALUE) = 1)";
+    sessions.run(tables).await;
+    let tree = "CREATE TABLE top (id int) PARTITION BY RANGE (id); \
+        CREATE TABLE low PARTITION OF top FOR VALUES FROM (0) TO (2); \
+        CREATE TABLE leaf PARTITION OF top DEFAULT; INSERT INTO top VALUES (1)";
+    let parent = "CREATE TABLE top (id int PRIMARY KEY); INSERT INTO top VALUES (0), (1)";
+    let (follows, resets) = (
+        "REFERENCES top ON UPDATE CASCADE",
+        "REFERENCES top ON UPDATE SET DEFAULT",
+    );
+    let trigger = "CREATE TRIGGER g AFTER INSERT OR UPDATE ON leaf FOR EACH ROW EXECUTE FUNCTION locks()";
+    let child =
+        |column: String| format!("{parent}; CREATE TABLE leaf (id {column}); INSERT INTO leaf VALUES (1)");
+    let (insert, update) = (
+        "INSERT INTO top TABLE w",
+        "UPDATE top SET id = (TABLE w) WHERE id = 1",
+    );
+    for (setup, own) in [
+        (format!("{tree}; {trigger}"), insert),
+        (format!("{tree}; {}", trigger.replace(" OR UPDATE", "")), update),
+        (
+            format!("{tree}; ALTER TABLE leaf ADD CHECK (locked(id) = 1)"),
+            insert,
+        ),
+        (child(format!("int {follows} CHECK (locked(id) = 1)")), update),
+        (child(format!("int {follows} CHECK (id::locking > 0)")), update),
+        (child(format!("locking {follows}")), update),
+        (
+            format!(
+                "CREATE TABLE top (id int) PARTITION BY RANGE (id); \
+                CREATE TABLE low PARTITION OF top (PRIMARY KEY (id)) DEFAULT; INSERT INTO top VALUES (1); \
+                CREATE TABLE leaf (id int REFERENCES low ON UPDATE CASCADE); INSERT INTO leaf VALUES (1); {trigger}"
+            ),
+            update,
+        ),
+        (
+            child(format!("int {resets} DEFAULT (pg_advisory_lock(1) IS NULL)::int")),
+            update,
+        ),
+        (
+            format!(
+                "{parent}; CREATE TABLE low (id int {follows}) PARTITION BY RANGE (id); \
+                CREATE TABLE leaf PARTITION OF low DEFAULT; INSERT INTO low VALUES (1); {trigger}"
+            ),
+            update,
+        ),
+    ] {
+        let script = format!(
+            "a: {setup}
+            b: BEGIN; INSERT INTO t VALUES (5)
+            a: WITH w AS (INSERT INTO t VALUES (5) RETURNING id) {own} => waits
+            b: SELECT pg_try_advisory_xact_lock(1) => t
+            b: ROLLBACK
+            a resumes
+            a: SELECT pg_advisory_unlock(1) => t
+            a: SELECT pg_advisory_unlock_all(); DELETE FROM t WHERE id = 5
+            a: DROP TABLE IF EXISTS leaf, low, top CASCADE"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_plan_learns_that_a_partition_takes_a_session_lock() {
+    let script = "a: CREATE FUNCTION locks() RETURNS trigger LANGUAGE plpgsql \
+            AS 'BEGIN PERFORM pg_advisory_lock(1); RETURN NULL; END'
+        a: CREATE TABLE top (id int) PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF top DEFAULT
+        a: PREPARE p (int) AS WITH w AS (INSERT INTO t VALUES ($1) RETURNING id) INSERT INTO top TABLE w
+        a: EXECUTE p (6)
+        a: EXECUTE p (7)
+        b: CREATE TRIGGER g AFTER INSERT ON leaf FOR EACH ROW EXECUTE FUNCTION locks()
+        b: BEGIN; INSERT INTO t VALUES (5)
+        a: EXECUTE p (5) => waits
+        b: SELECT pg_advisory_xact_lock(1)
+        b: ROLLBACK
+        a resumes
+        a: SELECT pg_advisory_unlock(1) => t";
+    read_committed(script).await;
+}
+
 #[tokio::test]
 async fn a_session_lock_follows_no_key_that_was_undone() {
     let script = "

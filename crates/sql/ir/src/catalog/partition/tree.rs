@@ -6,7 +6,7 @@ use meridian_sql_types::Oid;
 
 use super::bound::{Bound, DEFAULT, MAX, hash_slot};
 use crate::catalog::contents::Search;
-use crate::catalog::terms::Term;
+use crate::catalog::terms::{Group, Term};
 use crate::catalog::{Catalog, Index, Table, keys};
 
 impl Table {
@@ -85,6 +85,30 @@ impl Catalog {
 
     /// Its descendants that have a BEFORE trigger for rows of their own.
     pub fn triggered_descendants(&self, table: &Table) -> Vec<&Table> {
+        self.descendants_with(table, Term::OwnTrigger)
+    }
+
+    /// Its descendants that have a check, or any trigger of their own.
+    pub fn descendants_with_rules(&self, table: &Table) -> Vec<&Table> {
+        self.descendants_with(table, Term::OwnRules)
+    }
+
+    /// At least those of its descendants that a foreign key with an action names.
+    pub fn cascading_descendants(&self, table: &Table) -> Vec<&Table> {
+        if !table.is_partitioned() {
+            return Vec::new();
+        }
+        let children = self
+            .find(Term::Group(Group::Cascades))
+            .filter_map(|it| it.as_table());
+        let named = children
+            .flat_map(|child| &child.foreign_keys)
+            .filter_map(|key| self.table(key.to));
+        named.filter(|named| self.is_below(named, table.oid)).collect()
+    }
+
+    /// Its descendants that the index lists under this term for their parents.
+    fn descendants_with(&self, table: &Table, term: fn(Oid) -> Term) -> Vec<&Table> {
         if !table.is_partitioned() {
             return Vec::new();
         }
@@ -94,7 +118,7 @@ impl Catalog {
             .map(|inner| inner.oid);
         let found = parents
             .chain([table.oid])
-            .flat_map(|parent| self.find(Term::OwnTrigger(parent)));
+            .flat_map(|parent| self.find(term(parent)));
         found.filter_map(|it| it.as_table()).collect()
     }
 

@@ -84,6 +84,7 @@ const PATHS: &[(&str, u64)] = &[
     ("majority-commits", 200),
     ("majority-reads", 200),
     ("one-pause", 100),
+    ("gave-way", 100),
     ("rate-kept", 200),
     ("seamless-change", 250),
     ("quiescence-ended", 250),

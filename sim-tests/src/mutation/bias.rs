@@ -240,6 +240,9 @@ impl Mutation {
                 "SQL clients with advisory locks and commit tokens, no faults",
                 sql::using_session_locks,
             ),
+            Self::Rule(Rule::GiveWay | Rule::RetakenLocks) => {
+                ("SQL clients that give way, no faults", sql::offering)
+            }
             Self::Rule(Rule::LeaseChallenge) => ("idle SQL clients, nodes that crash", sql::lodging),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {

@@ -374,7 +374,10 @@ impl Plan {
         let may_be_short = !self.clocks_beyond_bound && (self.sql.is_none() || self.has_locks);
         if locks::is_quiet(self.seed) {
             let first = locks::has_divided_accounts(self.seed).then_some(Work::Transfers);
-            self.make_quiet(SqlClients::quiet(&mut part("quiet"), first));
+            self.make_quiet(SqlClients {
+                has_offers: first.is_none(),
+                ..SqlClients::quiet(&mut part("quiet"), first)
+            });
         } else if large::is_large(self.seed) {
             self.make_large(&mut part("large"), self.seed % 64 != 25);
             if large::shares_tables(self.seed) {

@@ -45,6 +45,8 @@ pub struct SqlClients {
     pub change_every: Option<Duration>,
     /// Whether their tables are split.
     pub splits: TableSplits,
+    /// Whether two further sessions make a statement give way.
+    pub has_offers: bool,
 }
 
 impl SqlClients {
@@ -66,6 +68,7 @@ impl SqlClients {
             read_committed_sessions: 1,
             change_every: Some(Duration::from_millis(*pick(rng, &[100, 400, 1_500]))),
             splits: TableSplits::Never,
+            has_offers: false,
         }
     }
 
@@ -113,6 +116,7 @@ impl SqlClients {
             read_committed_sessions: 0,
             change_every: Some(Duration::from_millis(50)),
             splits: TableSplits::Never,
+            has_offers: false,
         }
     }
 

@@ -64,7 +64,10 @@ async fn audit(process: &Process) -> Result<(), Box<dyn std::error::Error>> {
 
 async fn set_up(process: &Process, session: &mut Session) {
     let texts: Vec<&str> = process.plan.works.iter().map(|work| work.setup()).collect();
-    let text = texts.concat() + super::gates::SETUP + process.plan.feature.map_or("", Feature::setup);
+    let mut text = texts.concat() + super::gates::SETUP + process.plan.feature.map_or("", Feature::setup);
+    if process.plan.has_offers {
+        text = text + ";" + super::offers::SETUP;
+    }
     loop {
         match session.run(&text).await {
             Ok(_) => return,

@@ -29,6 +29,7 @@
 //! | `bales` | large inserts are visible atomically, and take no key twice |
 //! | `gauges` | triggers fire once, and notifications arrive once and in order |
 //! | `seats` | deferred and exclusion constraints hold |
+//! | `offers` | a statement that locks too soon gives way, and loses no update |
 //! | `shelves` | partitions keep their bounds, rows and references while others come and go |
 //!
 //! | module | what it does |
@@ -74,6 +75,7 @@ mod loads;
 mod lots;
 mod names;
 mod notes;
+mod offers;
 mod payments;
 mod piles;
 mod rooms;
@@ -412,6 +414,9 @@ impl Process {
             if self.plan.works.contains(&Work::Shelves) {
                 all.push(shelves::race(self).boxed_local());
                 all.push(shelves::annex::run(self).boxed_local());
+            }
+            if self.plan.has_offers {
+                all.push(offers::run(self).boxed_local());
             }
             all.extend(self.plan.feature.map(|feature| feature.run(self).boxed_local()));
         }

@@ -43,7 +43,7 @@ pub struct Notes {
     pub(super) newest_bale: Cell<i64>,
     /// The increments of each gauge.
     pub(super) gauges: Tallies,
-    /// How many processes still change the schema.
+    /// How many processes still change the schema, or play rounds.
     pub(super) changers: Cell<usize>,
     /// How many sessions still wait for notifications.
     pub(super) listeners: Cell<usize>,

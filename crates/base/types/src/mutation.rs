@@ -420,6 +420,10 @@ rules! {
     LeaseChallenge = "lease-challenge",
     /// SQL: nobody takes a replication slot while the claim of another session holds.
     SlotClaim = "slot-claim",
+    /// SQL: a statement that has left PostgreSQL's order of locks gives them up to end a cycle.
+    GiveWay = "give-way",
+    /// SQL: a statement that has given way takes its locks again.
+    RetakenLocks = "retaken-locks",
 }
 
 /// Whether this build can break rules.

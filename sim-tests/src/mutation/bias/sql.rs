@@ -249,6 +249,14 @@ pub(super) fn using_session_locks(plan: &mut Plan) {
     racing(plan, clients);
 }
 
+pub(super) fn offering(plan: &mut Plan) {
+    let clients = SqlClients {
+        has_offers: true,
+        ..SqlClients::waiting(&[Work::Names])
+    };
+    racing(plan, clients);
+}
+
 /// A node must live for six seconds before its lease rests.
 pub(super) fn lodging(plan: &mut Plan) {
     revoking(plan);

@@ -23,6 +23,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Locker, Store};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Grant, KeyRange, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 
 use super::{HeldLocks, State, Tenure, Waiting};
@@ -232,7 +233,8 @@ impl HeldLocks {
             state.holds_since(offer.mark) && state.pleas(offer.mark) < MAX_PLEAS
         };
         let (session, scope) = (self.id.session, identifier());
-        let sign = has_offer.then(|| self.store.locker(LockerId { session, scope }));
+        let shows_sign = has_offer && !is_broken(Rule::GiveWay);
+        let sign = shows_sign.then(|| self.store.locker(LockerId { session, scope }));
         let Some(sign) = sign.flatten() else {
             return self.request(busy, watched, waiting, true).await;
         };
@@ -281,7 +283,8 @@ impl HeldLocks {
         if offer.mark < offer.own {
             self.note_outdated(offer.snapshot + 1);
         }
-        offer.has_given_up = true;
+        tracing::trace!(target: PATHS, path = "gave-way");
+        offer.has_given_up = !is_broken(Rule::RetakenLocks);
         self.release_undone(offer.mark, &BTreeSet::new()).await;
     }
 }

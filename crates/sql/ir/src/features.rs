@@ -100,8 +100,6 @@ pub enum Feature {
     ClaimedSlots,
     /// A row that moves to another partition leaves a trace for those who wait for it.
     MovedRows,
-    /// The writers of a large object lock its pages.
-    PageLocks,
 }
 
 impl Feature {
@@ -146,9 +144,7 @@ impl Feature {
             | Self::NewerSql
             | Self::Vectors => ClusterVersion::FURTHER_OBJECTS,
             Self::RestingLeases => ClusterVersion::RESTING_LEASES,
-            Self::TemporaryVersions | Self::ClaimedSlots | Self::MovedRows | Self::PageLocks => {
-                ClusterVersion::CLAIMED_SLOTS
-            }
+            Self::TemporaryVersions | Self::ClaimedSlots | Self::MovedRows => ClusterVersion::CLAIMED_SLOTS,
         }
     }
 

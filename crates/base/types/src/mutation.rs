@@ -424,6 +424,8 @@ rules! {
     GiveWay = "give-way",
     /// SQL: a statement that has given way takes its locks again.
     RetakenLocks = "retaken-locks",
+    /// SQL: a statement uses an older catalog only if no permanent object has changed since.
+    OlderCatalog = "older-catalog",
 }
 
 /// Whether this build can break rules.

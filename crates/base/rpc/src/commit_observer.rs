@@ -1,8 +1,8 @@
 //! Finds out whether the cluster commits anything, without keeping it awake.
 //!
 //! A read or a watch of keys counts as a use of their range, whose owner then appends leases to the
-//! journal. So this asks only the journal nodes. Any doubt counts as activity, under which those
-//! who follow stored data poll it.
+//! journal. So this asks only the journal nodes. A lasting doubt counts as activity, under which
+//! those who follow stored data poll it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,6 +25,10 @@ const IDLE_AFTER: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// All streams are checked this often: an owner may have died before it announced a commit.
 const RECHECK: Duration = Duration::from_secs(10);
+/// A journal node whose calls fail is asked again for this long, because a busy machine lets calls
+/// time out. Meanwhile the others of its group report the commits.
+const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Limits the calls while readers make many ranges renew their leases.
 const PAUSE: Duration = Duration::from_millis(50);
 const MAX_BATCHES: usize = 1_000;
@@ -83,13 +87,32 @@ async fn next_commit(mut client: Client, before: Vec<StreamState>) -> Result<(),
         let (commit, lsn) = before.get(&now.stream).copied().unwrap_or_default();
         now.last_commit != commit || now.committed_lsn.saturating_sub(lsn) >= MAX_LEASES
     };
+    let mut failing_since = None;
+    loop {
+        match follow(&mut client, &has_changed, &mut failing_since).await {
+            Err(status) if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {
+                tracing::debug!(%status, "a journal node does not tell of its commits");
+                sleep(RETRY_PAUSE).await;
+            }
+            ended => return ended,
+        }
+    }
+}
+
+/// Returns when a stream has changed. Each answer of the journal node clears `failing_since`.
+async fn follow(
+    client: &mut Client,
+    has_changed: &(dyn Fn(&StreamState) -> bool + Sync),
+    failing_since: &mut Option<Instant>,
+) -> Result<(), Status> {
     let opened = in_time(
         CALL_TIMEOUT,
         client.watch(direct::subscription(WatchRequest::default())),
     )
     .await?;
     let mut positions = direct::replies(opened).ready_chunks(MAX_BATCHES);
-    let mut recheck_at = Instant::now() + RECHECK;
+    // A commit may have arrived while no watch was open.
+    let mut recheck_at = Instant::now();
     loop {
         let mut moved = BTreeSet::new();
         if let Ok(batches) = timeout_at(recheck_at, positions.next()).await {
@@ -101,9 +124,10 @@ async fn next_commit(mut client: Client, before: Vec<StreamState>) -> Result<(),
             moved.clear();
             recheck_at = Instant::now() + RECHECK;
         }
-        if state(&mut client, moved).await?.streams.iter().any(has_changed) {
+        if state(client, moved).await?.streams.iter().any(has_changed) {
             return Ok(());
         }
+        *failing_since = None;
         sleep(PAUSE).await;
     }
 }

@@ -9,6 +9,7 @@ mod durability;
 mod feed;
 mod log;
 mod model;
+mod observer;
 mod recycling;
 mod support;
 mod tcp;

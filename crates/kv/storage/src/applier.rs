@@ -289,7 +289,7 @@ impl Applier {
     /// applies them together.
     async fn take(&mut self, feed: FeedId, first: FeedBatch) -> Result<(), Stop> {
         let began = Instant::now();
-        self.shared.common.activity.note();
+        self.shared.common.note_work();
         let mut next = Some((feed, Ok(first)));
         let (mut messages, mut left) = (0, Ok(()));
         while let Some((feed, message)) = next.take() {

@@ -1,7 +1,8 @@
 //! Looks at the node's disk in the background, so that its status never waits for that disk.
 //!
 //! A stall is found by a write of its own. The time that the engine takes proves nothing, because
-//! it also makes writers wait while its compactions are behind. A quiescent node writes nothing.
+//! it also makes writers wait while its compactions are behind. Only a node whose replicas have
+//! work makes that write, so a late probe of the network causes none.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -75,11 +76,11 @@ fn check_of(node: &Node) -> impl FnOnce() + use<> {
     let table = node.table.borrow();
     let placed = table.running().filter(|shared| shared.is_placed());
     let placed = Vec::from_iter(placed.map(|shared| shared.config.data_dir.clone()));
-    let is_active = !node.common.activity.is_quiescent();
+    let has_work = !node.common.work.is_quiescent();
     move || {
         findings.stall.begin();
         findings.count_files(&data_dir, &placed);
-        if is_active && let Err(error) = write_and_sync(&data_dir) {
+        if has_work && let Err(error) = write_and_sync(&data_dir) {
             // The store reports a disk that is full or fails.
             tracing::debug!(%error, "the disk refuses a write");
         }

@@ -30,7 +30,10 @@ pub(crate) struct Common {
     /// Locked while retention raises a horizon, so that it cannot overtake a new pin.
     pub pins: Mutex<Pins>,
     pub pace: Pace,
+    /// Whether the process has work in any service, or sees a fault.
     pub activity: Activity,
+    /// Whether the replicas have work.
+    pub work: Activity,
     /// `None`: all reads stay in the tasks of their connections.
     pub offload: Option<Offload>,
     pub reports: Reports,
@@ -61,6 +64,7 @@ impl Common {
             pins: Mutex::new(Pins::new(config, Instant::now())),
             pace: Pace::default(),
             activity: Activity::default(),
+            work: Activity::default(),
             offload: None,
             reports: Reports::default(),
             reads_open: AtomicUsize::new(0),
@@ -74,6 +78,12 @@ impl Common {
             gc_pause_lock: tokio::sync::Mutex::default(),
             measuring: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Notes that a replica uses the disk, or may have to.
+    pub fn note_work(&self) {
+        self.work.note();
+        self.activity.note();
     }
 }
 

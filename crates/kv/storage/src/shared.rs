@@ -373,7 +373,7 @@ impl Shared {
     /// Refuses a read below the horizon (R6). Called before a read and again after its evaluation,
     /// because retention may have removed versions that it needed.
     pub fn admit(&self, at: Timestamp) -> Result<(), KvError> {
-        self.common.activity.note();
+        self.common.note_work();
         if is_broken(Rule::ReadHorizon) {
             return Ok(());
         }
@@ -437,7 +437,7 @@ impl Shared {
 
     /// Sets the current step of restoring the store; `None` when it is done.
     pub fn set_restore_status(&self, what: Option<String>) {
-        self.common.activity.note();
+        self.common.note_work();
         *self.restore_status.lock() = what;
     }
 

@@ -152,7 +152,7 @@ async fn reclaim(shared: &Arc<Shared>, is_urgent: bool) -> bool {
         if let Ok(ended) = timeout(CHECK_INTERVAL, &mut work).await {
             break ended;
         }
-        shared.common.activity.note();
+        shared.common.note_work();
         let written = measure(shared).await.saturating_sub(before);
         shared.common.compacted_bytes.store(written, Relaxed);
     };

@@ -223,7 +223,7 @@ impl Merger {
                     out.push(version.borrowed()).map_err(failed)?;
                 }
             }
-            self.shared.common.activity.note();
+            self.shared.common.note_work();
             throttle.pause_after(began.elapsed(), checkpoints).await;
         }
         // The parts of a peer may have a higher horizon than this node.

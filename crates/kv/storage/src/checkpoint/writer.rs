@@ -244,7 +244,7 @@ async fn copy_and_sync(
             break;
         }
         after = last;
-        shared.common.activity.note();
+        shared.common.note_work();
         shared.checkpoints.check_space()?;
         out.sync_if_due()?;
         throttle.pause_after(began.elapsed(), &shared.checkpoints).await;

@@ -506,11 +506,13 @@ pub fn is_outbox(key: &[u8]) -> bool {
 
 /// For how long commits write to one generation of the outbox.
 pub const GENERATION_MICROS: i64 = 120_000_000;
+/// So many generations rotate, so one can be deleted without a conflict, and a split of the outbox
+/// stays useful.
+pub const GENERATIONS: i64 = 8;
 
-/// The prefix of the keys that commits write at this time. Eight generations rotate, so one
-/// can be deleted without a conflict, and a split of the outbox stays useful.
+/// The prefix of the keys that commits write at this time.
 pub fn outbox_generation(micros: i64) -> Vec<u8> {
-    let generation = micros.div_euclid(GENERATION_MICROS).rem_euclid(8) as u8;
+    let generation = micros.div_euclid(GENERATION_MICROS).rem_euclid(GENERATIONS) as u8;
     [&outbox()[..], &[generation]].concat()
 }
 

@@ -36,8 +36,8 @@ impl Engine {
                 result = result.and(self.collect_marked(marks).await);
             }
             result = result.and(self.queue.trim(&*self.store, (self.clock)()).await);
-            if self.queue.needs_trimming() {
-                self.jobs.garbage.wake();
+            if let Some(time) = self.queue.trim_time() {
+                self.jobs.garbage.wake_in(time - (self.clock)());
             }
             result
         })

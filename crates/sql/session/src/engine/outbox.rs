@@ -30,8 +30,9 @@ impl Engine {
                 return cleared;
             };
             // An older mark waits only for a slot, whose progress is a commit.
-            if marks.iter().any(|(_, value)| !is_obsolete(value, None, now)) {
-                self.jobs.garbage.wake();
+            let ages = marks.iter().map(|(_, value)| age(value, now));
+            if let Some(oldest) = ages.filter(|age| *age < KEPT_MICROS).max() {
+                self.jobs.garbage.wake_in(KEPT_MICROS.saturating_sub(oldest));
             }
             from = [last.as_ref(), &[0]].concat().into();
             self.advance_marks(&*txn, &marks, now).await?;
@@ -41,23 +42,34 @@ impl Engine {
         }
     }
 
+    /// Empties the generation whose turn it is. The job runs again at the turn of the next one that
+    /// has keys.
     async fn clear_generation(&self, now: i64) -> SqlResult<()> {
-        // The one before the present one may have commits in flight.
-        let start = keys::outbox_generation(now.saturating_sub(2 * keys::GENERATION_MICROS));
-        let (end, start) = (keys::prefix_end(&start), Bytes::from(start));
         let txn = self.store.begin(Begin::default()).await?;
-        let is_empty = first_keys(&*txn, keys::outbox(), keys::prefix_end(&keys::outbox()), 1)
-            .await?
-            .is_empty();
-        if !is_empty {
+        let mut has_cleared = false;
+        if has_keys(&*txn, &keys::outbox()).await? {
+            for later in (0..keys::GENERATIONS).map(|turns| turns * keys::GENERATION_MICROS) {
+                // The one before the present one may have commits in flight.
+                let start = keys::outbox_generation(now.saturating_add(later - 2 * keys::GENERATION_MICROS));
+                if !has_keys(&*txn, &start).await? {
+                    continue;
+                }
+                if later > 0 {
+                    let passed = now.rem_euclid(keys::GENERATION_MICROS);
+                    self.jobs.garbage.wake_in(later - passed);
+                    break;
+                }
+                let end = keys::prefix_end(&start);
+                txn.clear(start.into(), end).await?;
+                has_cleared = true;
+            }
+        }
+        if !has_cleared {
+            txn.rollback().await;
+        } else if !try_commit(&*txn).await? {
             self.jobs.garbage.wake();
         }
-        if is_empty || first_keys(&*txn, start.clone(), end.clone(), 1).await?.is_empty() {
-            txn.rollback().await;
-            return Ok(());
-        }
-        txn.clear(start, end).await?;
-        try_commit(&*txn).await.map(drop)
+        Ok(())
     }
 
     /// `txn` has read the marks.
@@ -81,10 +93,19 @@ impl Engine {
     }
 }
 
+async fn has_keys(txn: &dyn Transaction, prefix: &[u8]) -> SqlResult<bool> {
+    let found = first_keys(txn, Bytes::copy_from_slice(prefix), keys::prefix_end(prefix), 1).await?;
+    Ok(!found.is_empty())
+}
+
+/// How long ago the mark with this value was found; 0 while it is empty.
+fn age(value: &[u8], now: i64) -> i64 {
+    let micros = value.get(8..).and_then(|mut time| time.try_get_i64().ok());
+    micros.map_or(0, |micros| now.saturating_sub(micros))
+}
+
 /// Whether no slot can need the parts whose mark has this value.
 pub fn is_obsolete(mut found: &[u8], oldest_slot: Option<u64>, now: i64) -> bool {
-    let (Ok(snapshot), Ok(micros)) = (found.try_get_u64(), found.try_get_i64()) else {
-        return false;
-    };
-    now.saturating_sub(micros) >= KEPT_MICROS && oldest_slot.is_none_or(|position| position >= snapshot)
+    let is_passed = |snapshot| oldest_slot.is_none_or(|position| position >= snapshot);
+    age(found, now) >= KEPT_MICROS && found.try_get_u64().is_ok_and(is_passed)
 }

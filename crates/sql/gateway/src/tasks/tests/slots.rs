@@ -91,6 +91,36 @@ async fn a_slot_and_the_changes_that_wait_for_it_let_the_jobs_rest() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_garbage_collector_sleeps_until_row_events_are_due() {
+    let cluster = FakeCluster::new();
+    let node = Node::start(&cluster);
+    // The turn of this generation comes after 14 minutes, as if its writer's clock were ahead.
+    let event = Bytes::from(
+        [
+            &keys::outbox_generation(5 * keys::GENERATION_MICROS)[..],
+            b"event",
+        ]
+        .concat(),
+    );
+    // This mark is found after a minute, and is kept for ten more.
+    let mark = keys::retained_events(7);
+    for key in [&event, &mark] {
+        cluster.client().put(Key(key.clone()), "").await.unwrap();
+    }
+    pass(200).await;
+    let begun = cluster.counters().begun;
+    pass(440).await;
+    assert_eq!(cluster.counters().begun, begun);
+    assert!(exists(&cluster, mark.clone()).await);
+    pass(100).await;
+    assert!(!exists(&cluster, mark).await);
+    assert!(exists(&cluster, event.clone()).await);
+    pass(170).await;
+    assert!(!exists(&cluster, event).await);
+    assert_eq!(node.job(Kind::Garbage).failures, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_temporary_slot_rests_from_version_23_and_is_deleted_after_its_session_or_its_node() {
     for (version, node_dies) in [(22, false), (23, false), (23, true)] {
         let cluster = FakeCluster::new();

@@ -104,9 +104,9 @@ impl Queue {
         }
     }
 
-    /// Whether a later call of [`Self::trim`] has something to delete.
-    pub(in crate::engine) fn needs_trimming(&self) -> bool {
-        self.look.lock().is_some()
+    /// From when [`Self::trim`] has something to delete.
+    pub(in crate::engine) fn trim_time(&self) -> Option<i64> {
+        self.look.lock().as_ref().map(|look| look.micros + KEPT_MICROS)
     }
 
     /// Deletes what an earlier call has found, if that is long enough ago.

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::Instrument;
 
@@ -26,6 +26,7 @@ pub struct Job {
     /// Whether there was an event since the last run began. Every transaction reads it.
     is_woken: AtomicBool,
     rescheduled: Notify,
+    ended: watch::Sender<()>,
     state: Mutex<State>,
 }
 
@@ -80,6 +81,7 @@ impl Job {
             object: object.map(str::to_owned),
             is_woken: AtomicBool::new(false),
             rescheduled: Notify::new(),
+            ended: watch::Sender::new(()),
             state: Mutex::default(),
         }
     }
@@ -172,6 +174,7 @@ impl Job {
         let job = self.kind.name();
         let object = self.object.as_deref();
         let result = work.instrument(tracing::info_span!("job", job, object)).await;
+        self.ended.send_replace(());
         let mut state = self.state.lock();
         state.is_running = false;
         state.runs += 1;
@@ -192,9 +195,9 @@ impl Job {
         self.wake();
     }
 
-    /// How many runs have ended.
-    pub fn runs(&self) -> u64 {
-        self.state.lock().runs
+    /// A receiver that sees a change whenever a run has ended.
+    pub fn ends(&self) -> watch::Receiver<()> {
+        self.ended.subscribe()
     }
 
     /// For how long every run has failed.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
@@ -22,8 +22,8 @@ use super::publisher::{LATER, Publisher};
 use super::{POSITION, Process, TABLES, engine, eventually, run};
 use crate::server::{Server, rows};
 
-/// Counts its transactions.
-struct Counted(ClientStore, Arc<AtomicUsize>);
+/// Counts its transactions and its timers.
+struct Counted(ClientStore, Arc<AtomicUsize>, Arc<AtomicUsize>);
 
 impl Store for Counted {
     fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
@@ -32,7 +32,21 @@ impl Store for Counted {
     }
 
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        self.2.fetch_add(1, SeqCst);
         self.0.sleep(millis)
+    }
+}
+
+/// Its timers run ten times as fast.
+struct Hurried(ClientStore);
+
+impl Store for Hurried {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        self.0.begin(begin)
+    }
+
+    fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        self.0.sleep(millis / 10)
     }
 }
 
@@ -80,21 +94,51 @@ async fn an_idle_worker_reads_nothing_until_the_job_of_its_node_has_run() {
     let other = engine(&server.cluster, "one", 0);
     run(&other, &publisher.subscription("copy_data = false")).await;
     let begun = Arc::new(AtomicUsize::new(0));
-    let store = Counted(ClientStore::new(server.store()), begun.clone());
+    let timers = Arc::new(AtomicUsize::new(0));
+    let store = Counted(ClientStore::new(server.store()), begun.clone(), timers.clone());
     let node = Engines::new(subscriber(store, None));
     let work = tokio::spawn(node.due_subscriptions().await.unwrap().remove(0).work);
     publisher.keepalive(LATER);
     eventually(&client, POSITION, "1/0").await;
     eventually(&client, "SELECT received_lsn FROM pg_stat_subscription", "1/0").await;
     let before = begun.load(SeqCst);
+    let timers_before = timers.load(SeqCst);
     publisher.answer_pings(4, LATER).await;
     // The last report may have stored a status that changed while it ran, and is then repeated.
     assert!(begun.load(SeqCst) - before <= 1);
+    // A pause follows each ping, and each of these two reports. One ping may be on its way.
+    let timers = timers.load(SeqCst) - timers_before;
+    assert!(timers <= 4 + 2 + 1, "{timers}");
 
     run(&other, "ALTER SUBSCRIPTION s DISABLE").await;
     let job = node.jobs().of_node(Kind::Subscriptions);
     job.run(Box::pin(ready(Ok(())))).await;
     work.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_worker_ends_when_its_claim_is_not_renewed() {
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let publisher = Publisher::start().await;
+    rows(&server.connect().await, TABLES).await;
+    let began = Instant::now();
+    let clock = move || 10 * began.elapsed().as_micros() as i64;
+    let options = Options {
+        subscriber: Some(Arc::new(Process("one"))),
+        ..Options::default()
+    };
+    let store = Hurried(ClientStore::new(server.store()));
+    let own = Engine::new(Arc::new(store), Arc::new(clock), options);
+    run(&own, &publisher.subscription("copy_data = false")).await;
+    let work = Engines::new(own)
+        .due_subscriptions()
+        .await
+        .unwrap()
+        .remove(0)
+        .work;
+    let claimed_at = clock();
+    work.await.unwrap();
+    assert!(clock() - claimed_at >= 30_000_000);
 }
 
 #[tokio::test]

@@ -24,7 +24,9 @@ pub(super) async fn copy_tables(
     let names: Vec<String> = found.map(|table| qualified(catalog, table)).collect();
     let lsn = source.begin_snapshot(&names).await?;
     for &(table, copy) in tables {
-        worker.status.lock().copying = Some((table, 0));
+        worker
+            .status
+            .send_modify(|status| status.copying = Some((table, 0)));
         let copied = Copied {
             table,
             copy,
@@ -32,9 +34,10 @@ pub(super) async fn copy_tables(
             rows: 0,
         };
         copy_table(worker, session, source, copied).await?;
-        let mut status = worker.status.lock();
-        status.copying = None;
-        status.failure.take_if(|failure| failure.lsn == 0);
+        worker.status.send_modify(|status| {
+            status.copying = None;
+            status.failure.take_if(|failure| failure.lsn == 0);
+        });
     }
     Ok(())
 }
@@ -92,9 +95,10 @@ async fn copy_table(
             session.copy_read(&row, false).await?;
             session.take_notices();
             copied.rows += 1;
-            let mut status = worker.status.lock();
-            status.copying = Some((copied.table, copied.rows));
-            status.failure.take_if(|failure| failure.code.starts_with("08"));
+            worker.status.send_modify(|status| {
+                status.copying = Some((copied.table, copied.rows));
+                status.failure.take_if(|failure| failure.code.starts_with("08"));
+            });
         }
         Box::pin(session.copy_finish(None)).await?;
     }

@@ -125,20 +125,22 @@ impl Stream<'_> {
 
     async fn take(&mut self, received: Received, bytes: usize) -> SqlResult<()> {
         let (worker, Received { lsn, time, message }) = (self.worker, received);
-        {
-            let (now, mut status) = (worker.now(), worker.status.lock());
+        worker.status.send_if_modified(|status| {
+            let now = worker.now();
             let is_recent = |(_, shown): (i64, i64)| {
                 !worker.stores_keepalives.load(Relaxed) || now.saturating_sub(shown) < KEEPALIVE_MICROS
             };
             let has_news = lsn > status.received || !matches!(message, Message::Keepalive);
-            if has_news || !status.message_times.is_some_and(is_recent) {
+            let must_store = has_news || !status.message_times.is_some_and(is_recent);
+            if must_store {
                 status.received = status.received.max(lsn);
                 status.message_times = Some((time, now));
             } else {
                 let mut keepalives = worker.engine.monitor.keepalives.lock();
                 keepalives.insert(worker.subscription.oid.0, (time, now));
             }
-        }
+            must_store
+        });
         match (message, self.current) {
             (Message::Keepalive, None) if !self.has_complete => {
                 worker.applied_until.store(time, Relaxed);
@@ -227,9 +229,7 @@ impl Stream<'_> {
         let position = self.worker.position.load(Relaxed);
         self.worker
             .status
-            .lock()
-            .failure
-            .take_if(|failure| failure.lsn < position);
+            .send_if_modified(|status| status.failure.take_if(|failure| failure.lsn < position).is_some());
     }
 
     /// Writes the batch into the transaction, which begins now if there is none.

@@ -1,5 +1,6 @@
 //! The worker of a subscription: its claim, the fence of its transactions, and its errors.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -18,6 +19,7 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::{copy, stream};
 use crate::engine::Engine;
@@ -43,7 +45,7 @@ pub(super) struct Worker {
     /// The stored form of that.
     definition: Bytes,
     /// What the next report stores.
-    pub(super) status: Mutex<Status>,
+    pub(super) status: watch::Sender<Status>,
     /// Whether the cluster version is one in which nodes do not ask each other for keepalives.
     pub(super) stores_keepalives: AtomicBool,
     runner: Runner,
@@ -117,7 +119,7 @@ impl Worker {
             engine,
             subscription,
             definition,
-            status: Mutex::new(status),
+            status: watch::Sender::new(status),
             stores_keepalives: AtomicBool::new(true),
             runner,
             position: AtomicU64::new(0),
@@ -155,7 +157,7 @@ impl Worker {
         };
         let are_asked_for = Feature::RestingLeases.is_enabled(&*txn);
         self.stores_keepalives.store(!are_asked_for, Relaxed);
-        let mut status = self.status.lock().clone();
+        let mut status = self.status.borrow().clone();
         status.until = stored.until;
         // Before cluster version 10, only these writes renew the claim.
         if status == stored && status.claim.is_some() {
@@ -173,27 +175,29 @@ impl Worker {
     /// Reports when the status has changed, and after each run of the job `subscriptions`. That job
     /// runs when a definition has changed, and when another worker may have taken over.
     async fn keep_reporting(&self) {
-        let supervisor = self.engine.monitor.jobs.of_node(Kind::Subscriptions);
+        let mut runs = self.engine.monitor.jobs.of_node(Kind::Subscriptions).ends();
+        let mut status = self.status.subscribe();
         let has_lease = self.runner.claim.stamp.id.is_some();
-        let mut reported = None;
+        let mut is_reported = false;
         loop {
             self.engine.store.sleep(REPORT_MS).await;
-            let news = Some((supervisor.runs(), self.status.lock().clone()));
-            if has_lease && news == reported {
-                continue;
+            if has_lease && is_reported {
+                select(pin!(runs.changed()), pin!(status.changed())).await;
             }
-            reported = match logged(self.report().await, "store the status of a subscription") {
+            runs.mark_unchanged();
+            status.mark_unchanged();
+            match logged(self.report().await, "store the status of a subscription") {
                 Some(false) => return,
-                Some(true) => news,
-                None => None,
-            };
+                reported => is_reported = reported.is_some(),
+            }
         }
     }
 
-    /// Apart from the reports, which may never get an answer.
+    /// Returns when the worker is cut off from its cluster. A report may then never get an answer.
     async fn watch_claim(&self) {
-        while self.runner.claim.silence(self.now()) < ISOLATION_MICROS {
-            self.engine.store.sleep(REPORT_MS).await;
+        while let left @ 1.. = ISOLATION_MICROS - self.runner.claim.silence(self.now()) {
+            let left_ms = left.unsigned_abs() / 1_000;
+            self.engine.store.sleep(left_ms.max(REPORT_MS)).await;
         }
     }
 
@@ -206,7 +210,7 @@ impl Worker {
         // That of an outdated definition says nothing about the new one.
         let is_current = self.is_current(&*txn).await?;
         let error = error.filter(|_| is_current);
-        let mut status = self.status.lock().clone();
+        let mut status = self.status.borrow().clone();
         let was_copying = status.copying.take().is_some();
         (status.worker, status.until, status.claim) = (0, 0, None);
         if let Some(error) = &error {

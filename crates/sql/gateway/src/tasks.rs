@@ -216,13 +216,14 @@ impl Tasks {
                 Kind::Garbage => engine.drop_abandoned().await.and(engine.collect_garbage().await),
                 Kind::Indexes => engine.continue_building().await,
                 Kind::Layers => engine.fold_layers().await,
+                Kind::Notifications => engine.follow_notifications().await,
                 Kind::Sessions => engine.keep_sessions().await,
                 Kind::Statistics => engine.refresh_statistics().await,
                 _ => unreachable!("{kind:?} is no job of a database"),
             }
         };
-        // The release of a lock must wait neither for a permit nor for a turn.
-        if kind == Kind::Sessions {
+        // A notification, or the release of a lock, must wait neither for a permit nor for a turn.
+        if matches!(kind, Kind::Notifications | Kind::Sessions) {
             return work.await;
         }
         let scheduled = async { self.scheduler.spawn(work.in_current_span().boxed()).await };

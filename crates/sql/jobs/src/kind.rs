@@ -17,6 +17,8 @@ pub enum Kind {
     Layers,
     /// Renews the node's liveness lease.
     Liveness,
+    /// Reads the notifications for the sessions that listen.
+    Notifications,
     /// Tells the range map which keys are pinned to which region.
     Regions,
     /// Takes the privileges of removed users and roles away, if no session has done so.
@@ -42,26 +44,27 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The name, the task and the interval in seconds.
+    /// The name, the task and the interval in milliseconds.
     fn row(self) -> (&'static str, Option<&'static str>, u64) {
         match self {
-            Self::Challenges => ("challenges", Some("locks"), 4),
-            Self::Databases => ("databases", Some("garbage"), 10),
-            Self::Garbage => ("garbage", Some("garbage"), 60),
-            Self::Indexes => ("indexes", Some("indexes"), 10),
-            Self::Layers => ("layers", Some("layers"), 10),
-            Self::Liveness => ("liveness", Some("locks"), 1),
-            Self::Regions => ("regions", None, 1),
-            Self::Removals => ("removals", Some("removals"), 5),
-            Self::RoleLimits => ("role limits", Some("locks"), 1),
-            Self::Roles => ("roles", Some("roles"), 1),
-            Self::Sessions => ("sessions", Some("locks"), 1),
-            Self::SlotChecks => ("slot checks", Some("slots"), 60),
-            Self::SlotReports => ("slot reports", Some("slots"), 10),
-            Self::Statistics => ("statistics", Some("statistics"), 5),
+            Self::Challenges => ("challenges", Some("locks"), 4_000),
+            Self::Databases => ("databases", Some("garbage"), 10_000),
+            Self::Garbage => ("garbage", Some("garbage"), 60_000),
+            Self::Indexes => ("indexes", Some("indexes"), 10_000),
+            Self::Layers => ("layers", Some("layers"), 10_000),
+            Self::Liveness => ("liveness", Some("locks"), 1_000),
+            Self::Notifications => ("notifications", None, 50),
+            Self::Regions => ("regions", None, 1_000),
+            Self::Removals => ("removals", Some("removals"), 5_000),
+            Self::RoleLimits => ("role limits", Some("locks"), 1_000),
+            Self::Roles => ("roles", Some("roles"), 1_000),
+            Self::Sessions => ("sessions", Some("locks"), 1_000),
+            Self::SlotChecks => ("slot checks", Some("slots"), 60_000),
+            Self::SlotReports => ("slot reports", Some("slots"), 10_000),
+            Self::Statistics => ("statistics", Some("statistics"), 5_000),
             Self::SubscriptionWorker => ("subscription worker", None, 0),
-            Self::Subscriptions => ("subscriptions", None, 10),
-            Self::WalHead => ("wal head", Some("slots"), 10),
+            Self::Subscriptions => ("subscriptions", None, 10_000),
+            Self::WalHead => ("wal head", Some("slots"), 10_000),
         }
     }
 
@@ -77,6 +80,6 @@ impl Kind {
 
     /// The usual pause between two runs, however many events there are.
     pub fn interval(self) -> Duration {
-        Duration::from_secs(self.row().2)
+        Duration::from_millis(self.row().2)
     }
 }

@@ -321,14 +321,15 @@ impl Engine {
             clock: clock.clone(),
             doubt_leases: Box::new(move || node.jobs.of_node(Kind::Challenges).run_within(Duration::ZERO)),
         });
+        let jobs = jobs::DatabaseJobs::new(&monitor.jobs, &options.database);
         Arc::new(Self {
             claimant,
             statistics,
             transactions,
             queue: notifications::Queue::default(),
             siblings: Mutex::default(),
-            hub: notifications::Hub::new(store.clone(), monitor.jobs.commits()),
-            jobs: jobs::DatabaseJobs::new(&monitor.jobs, &options.database),
+            hub: notifications::Hub::new(store.clone(), jobs.notifications.clone(), monitor.jobs.commits()),
+            jobs,
             newest_version: monitor.announcements.catalog_version(database),
             removals,
             monitor,

@@ -10,7 +10,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, Key};
+use meridian_client::{Builder, Key, KvError};
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::EngineSession;
 use meridian_sql::jobs::Status;
@@ -185,6 +185,50 @@ async fn an_idle_node_begins_no_transaction_and_its_listener_misses_nothing() {
     assert_eq!(inbox.poll_arrival(Waker::noop()), Ok(()).into());
     let payloads = Vec::from_iter(inbox.take().iter().map(|got| got.payload.clone()));
     assert_eq!(payloads, ["1", "2", "3", "4"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_job_of_the_listeners_shows_its_error_and_then_delivers() {
+    let cluster = FakeCluster::new();
+    let [a, b] = Node::linked(&cluster);
+    let listener = a.session("meridian", "LISTEN x").await;
+    let mut sender = b.session("meridian", "").await;
+    pass(200).await;
+    run(&mut sender, "NOTIFY x, 'late'").await.unwrap();
+    cluster.set_down(Some(KvError::invalid("down")));
+    cluster.kill_sessions();
+    pass(100).await;
+    let failing = a.job(Kind::Notifications);
+    assert!(failing.last_error.is_some() && failing.failing_since.is_some());
+    assert!(failing.failures <= 200, "{failing:?}");
+    let inbox = &listener.context().objects.inbox;
+    assert!(inbox.take().is_empty());
+
+    cluster.set_down(None);
+    pass(60).await;
+    assert_eq!(a.job(Kind::Notifications).failing_since, None);
+    let payloads = Vec::from_iter(inbox.take().iter().map(|got| got.payload.clone()));
+    assert_eq!(payloads, ["late"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listener_costs_one_read_in_each_interval_until_it_leaves() {
+    let cluster = FakeCluster::new();
+    let node = Node::start(&cluster);
+    let listener = node.session("meridian", "LISTEN x").await;
+    let runs_while_busy = async || {
+        let before = node.job(Kind::Notifications).runs;
+        for _ in 0..20 {
+            cluster.client().put("other", "").await.unwrap();
+            sleep(Duration::from_millis(500)).await;
+        }
+        node.job(Kind::Notifications).runs - before
+    };
+    runs_while_busy().await;
+    let runs = runs_while_busy().await;
+    assert!((190..=200).contains(&runs), "{runs}");
+    drop(listener);
+    assert_eq!(runs_while_busy().await, 1);
 }
 
 #[tokio::test(start_paused = true)]

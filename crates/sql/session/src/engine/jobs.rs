@@ -22,6 +22,7 @@ pub(super) struct DatabaseJobs {
     pub(super) garbage: Arc<Job>,
     pub(super) indexes: Arc<Job>,
     layers: Arc<Job>,
+    pub(super) notifications: Arc<Job>,
     pub(super) sessions: Arc<Job>,
     pub(super) statistics: Arc<Job>,
     /// The commits since the last run of the job `liveness`. Only the first database uses it.
@@ -40,6 +41,7 @@ impl DatabaseJobs {
             garbage: add(Kind::Garbage),
             indexes: add(Kind::Indexes),
             layers: add(Kind::Layers),
+            notifications: add(Kind::Notifications),
             sessions: add(Kind::Sessions),
             statistics: add(Kind::Statistics),
             since_renewal: Mutex::new(jobs.commits()),
@@ -58,12 +60,13 @@ impl DatabaseJobs {
 
 impl Engine {
     /// The jobs of the database, which the server must run.
-    pub fn jobs(&self) -> [&Job; 5] {
+    pub fn jobs(&self) -> [&Job; 6] {
         let jobs = &self.jobs;
         [
             &jobs.garbage,
             &jobs.indexes,
             &jobs.layers,
+            &jobs.notifications,
             &jobs.sessions,
             &jobs.statistics,
         ]

@@ -12,6 +12,7 @@ mod staged;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use meridian_sql_executor::Signal;
 use meridian_sql_parser::ast::Statement;
 use meridian_sql_types::session::Prepared;
@@ -110,6 +111,12 @@ impl TransactionState {
 }
 
 impl Engine {
+    /// Delivers new notifications to the listeners. A task of its own does so, because a delivery
+    /// to many of them must not hold up the other jobs.
+    pub fn follow_notifications(&self) -> BoxFuture<'static, SqlResult<()>> {
+        self.store.spawn(Box::pin(self.hub.clone().follow()))
+    }
+
     /// Writes the notifications of a transaction that is about to commit, and returns their lane.
     pub(super) async fn write_notifications(&self, open: &TransactionState) -> SqlResult<Option<Lane>> {
         let sent = |signal: &Signal| match signal {

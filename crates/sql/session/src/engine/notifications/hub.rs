@@ -1,15 +1,14 @@
-//! The listeners of one database in one process. They share a reader of the queue, which runs only
-//! while there are any.
+//! The listeners of one database in one process. They share a reader of the queue: the job
+//! `notifications`, which runs only while there are any.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::future::{BoxFuture, pending, select};
+use futures::future::BoxFuture;
 use meridian_sql_executor::Signal;
 use meridian_sql_ir::store::Store;
-use meridian_sql_jobs::Commits;
+use meridian_sql_jobs::{Commits, Job};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::session::{Notification, SessionObjects};
@@ -19,11 +18,10 @@ use parking_lot::Mutex;
 use super::queue::{Reader, Sent, is_empty};
 use super::staged::Staged;
 
-/// The pause between reads of the queue in an active cluster, and the backoff after an error.
-const PAUSE_MS: u64 = 50;
+/// The backoff after an error.
 const ERROR_PAUSE_MS: u64 = 500;
 /// The pause in an idle cluster. Far less than the retention of notifications.
-const IDLE_PAUSE_MS: u64 = 10_000;
+const IDLE_PAUSE_MICROS: i64 = 10_000_000;
 /// Bounds the memory of a session.
 const MAX_CHANNELS: usize = 100_000;
 /// The memory of one subscription, in the hub and in the inbox.
@@ -35,7 +33,9 @@ type Subscribers = BTreeMap<u64, Arc<SessionObjects>>;
 /// Fans notifications out to the sessions that listen on their channels.
 pub(in crate::engine) struct Hub {
     store: Arc<dyn Store>,
-    commits: Commits,
+    job: Arc<Job>,
+    /// The commits since the last run of the job.
+    commits: Mutex<Commits>,
     /// No channel is without subscribers. They are added only while `reading` is locked.
     channels: Mutex<BTreeMap<String, Subscribers>>,
     /// How many reads have begun.
@@ -48,15 +48,14 @@ struct Reading {
     reader: Option<Reader>,
     /// The number of the last read that has succeeded.
     done: u64,
-    /// Whether [`Hub::follow`] runs.
-    is_followed: bool,
 }
 
 impl Hub {
-    pub(in crate::engine) fn new(store: Arc<dyn Store>, commits: Commits) -> Arc<Self> {
+    pub(in crate::engine) fn new(store: Arc<dyn Store>, job: Arc<Job>, commits: Commits) -> Arc<Self> {
         Arc::new(Self {
             store,
-            commits,
+            job,
+            commits: Mutex::new(commits),
             channels: Mutex::default(),
             begun: AtomicU64::new(0),
             reading: futures::lock::Mutex::default(),
@@ -118,36 +117,32 @@ impl Hub {
         }
     }
 
-    /// Reads the queue until no session listens.
-    async fn follow(self: Arc<Self>) -> SqlResult<()> {
-        let mut commits = self.commits.clone();
-        self.store.sleep(PAUSE_MS).await;
-        loop {
-            {
-                let mut reading = self.reading.lock().await;
-                if self.channels.lock().is_empty() {
-                    (reading.reader, reading.is_followed) = (None, false);
-                    return Ok(());
-                }
-            }
-            // The next read begins where a failed one did, and notices if that is too late.
-            if let Err(error) = self.catch_up().await.map(drop) {
-                tracing::debug!(%error, "notifications cannot be read, and will be read again");
-                self.store.sleep(ERROR_PAUSE_MS).await;
-            } else {
-                self.store.sleep(PAUSE_MS).await;
-                select(pin!(commits.wait()), pin!(self.before_trimming())).await;
-            }
+    /// One run of the job.
+    pub(super) async fn follow(self: Arc<Self>) -> SqlResult<()> {
+        // The next read begins where a failed one did, and notices if that is too late.
+        let result = self.read_if_due().await;
+        if result.is_err() {
+            self.store.sleep(ERROR_PAUSE_MS).await;
         }
+        result
     }
 
-    /// Returns after a while, unless the queue is empty. Trimming it would otherwise overtake the
-    /// reader in an idle cluster, which the reader must take for a loss.
-    async fn before_trimming(&self) {
-        self.store.sleep(IDLE_PAUSE_MS).await;
-        if logged(is_empty(&*self.store).await, "read the notifications") == Some(true) {
-            pending().await
+    async fn read_if_due(&self) -> SqlResult<()> {
+        {
+            let mut reading = self.reading.lock().await;
+            if self.channels.lock().is_empty() {
+                reading.reader = None;
+                return Ok(());
+            }
         }
+        self.job.wake_on_commit();
+        let is_behind = self.commits.lock().take() || !self.job.failing_for().is_zero();
+        // Trimming would overtake a reader that rests, which the reader must take for a loss.
+        if is_behind || !is_empty(&*self.store).await? {
+            self.catch_up().await?;
+            self.job.wake_in(IDLE_PAUSE_MICROS);
+        }
+        Ok(())
     }
 }
 
@@ -185,15 +180,16 @@ impl Listener {
         }
         self.held
             .set((inbox.channel_count() + wanted.len()) * CHANNEL_BYTES)?;
-        let mut reading = self.hub.catch_up().await?;
+        let _reading = self.hub.catch_up().await?;
+        if self.hub.channels.lock().is_empty() {
+            let job = &self.hub.job;
+            job.wake_in(job.kind.interval().as_micros() as i64);
+        }
         for channel in wanted {
             self.unsettled.insert(channel.clone());
             let mut channels = self.hub.channels.lock();
             let subscribers = channels.entry(channel).or_default();
             subscribers.insert(self.session, self.objects.clone());
-        }
-        if !std::mem::replace(&mut reading.is_followed, true) {
-            drop(self.hub.store.spawn(Box::pin(self.hub.clone().follow())));
         }
         Ok(())
     }

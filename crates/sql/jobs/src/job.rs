@@ -143,7 +143,7 @@ impl Job {
     }
 
     async fn wait_until_due(&self, earliest: Instant, commits: &mut Commits) {
-        let awaits_commit = std::mem::take(&mut self.state.lock().awaits_commit);
+        let awaits_commit = self.state.lock().awaits_commit;
         loop {
             let is_woken = self.is_woken();
             let next = {
@@ -167,6 +167,7 @@ impl Job {
             self.is_woken.store(false, SeqCst);
             state.due = None;
             state.deadline = None;
+            state.awaits_commit = false;
             state.progress = None;
             state.is_running = true;
             state.started = Some(Instant::now());

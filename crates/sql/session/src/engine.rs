@@ -399,15 +399,18 @@ impl Engine {
             if self.has_open_transaction() || !self.presence.sessions.reports().is_empty() {
                 self.jobs.wake_for_transaction();
             }
-            // The end of a session with claims is no event.
-            if self.liveness.claim_count() > 0 {
-                self.jobs.sessions.wake();
-            }
+            let had_claims = self.liveness.claim_count() > 0;
             let mut result = self.releases.finish_all().await;
             result = result.and(self.transactions.end_leases().await);
             result = result.and(self.claim_temporary().await);
             result = result.and(self.show_progress().await);
-            result.and(self.publish_sessions().await)
+            result = result.and(self.publish_sessions().await);
+            // A claim may outlast the event of its session's end, or lapse. A commit follows both:
+            // that of the lease, or the drop of a temporary schema.
+            if had_claims || self.liveness.claim_count() > 0 {
+                self.jobs.sessions.wake_on_commit();
+            }
+            result
         })
     }
 

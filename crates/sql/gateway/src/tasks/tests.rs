@@ -148,25 +148,26 @@ async fn an_idle_node_begins_no_transaction_and_its_listener_misses_nothing() {
     run(&mut sender, "NOTIFY x, '1'").await.unwrap();
     pass(300).await;
 
-    let counts = || {
+    let counts = |periodic: &[&str]| {
         let all = [a.jobs(), b.jobs()].into_iter().flatten();
         let runs = all
-            .filter(|status| status.job != "slot reports")
+            .filter(|status| !periodic.contains(&status.job.as_str()))
             .map(|status| (status.job, status.runs));
         (Vec::from_iter(runs), cluster.counters().begun)
     };
-    let before = counts();
+    let before = counts(&["slot reports"]);
     pass(3_600).await;
-    assert_eq!(counts(), before);
+    assert_eq!(counts(&["slot reports"]), before);
 
-    // With claims, some jobs look at the memory of their node, and the nodes call each other.
+    // With claims, each node tends its lease in memory, and asks the other to vouch.
     let claims = "CREATE TEMP TABLE mine (); ALTER DATABASE shop CONNECTION LIMIT 5";
     run(&mut pooled, claims).await.unwrap();
     let _ann = b.tasks.engines.opened()[0].connect("ann", "", &[]).await.unwrap();
     pass(300).await;
-    let (_, begun) = counts();
+    let periodic = ["challenges", "liveness", "slot reports"];
+    let before = counts(&periodic);
     pass(600).await;
-    assert_eq!(counts().1, begun);
+    assert_eq!(counts(&periodic), before);
     run(&mut pooled, "TABLE mine").await.unwrap();
     assert!(a.job(Kind::SlotReports).runs >= 60);
     let trimmed = cluster.client().get(Key(keys::notifications())).await.unwrap();

@@ -225,9 +225,6 @@ impl Engine {
         let mut published = self.admission.0.lock().await;
         let is_limited = self.known_catalog().database.connection_limit.is_some();
         let (own, now) = (self.open_sessions() as u64, (self.clock)());
-        if published.has_count() || (is_limited && own > 0) {
-            self.jobs.sessions.wake();
-        }
         if !published.is_due(own, now) || !(is_limited || published.has_count()) {
             return Ok(());
         }

@@ -47,7 +47,7 @@ pub struct EngineSession {
     pub(super) context: Arc<Context>,
     pub(super) login: Option<Arc<dyn Login>>,
     /// Counts it among the sessions of its user.
-    pub(super) _counted: Option<Arc<()>>,
+    pub(super) _counted: Option<super::role_sessions::Counted>,
     pub(super) _listed: Option<Listed>,
     /// The context before the transaction, for a rollback.
     pub(super) context_before: Option<Arc<Context>>,
@@ -169,5 +169,6 @@ impl Drop for EngineSession {
         if let Some(schema) = self.committed_temporary_schema() {
             self.engine.end_temporary(schema);
         }
+        self.engine.jobs.sessions.wake();
     }
 }

@@ -75,6 +75,15 @@ impl State {
         own.into_iter().filter(is_due).collect()
     }
 
+    /// When the next round of claims is due. `None`: every schema has one.
+    fn next_round(&self) -> Option<i64> {
+        let lacks_claim = self
+            .schemas
+            .iter()
+            .any(|(_, schema)| !self.claims.contains_key(schema));
+        lacks_claim.then_some(self.last_round + ROUND_MICROS)
+    }
+
     /// Notes the expiries of all temporary schemas, and returns those that stand still.
     fn look(&mut self, expiries: Vec<(Oid, i64)>, now: i64) -> Vec<(Oid, i64)> {
         let (own, mut before) = (self.own_schemas(), std::mem::take(&mut self.watched));
@@ -150,9 +159,6 @@ impl Engine {
     pub(super) async fn claim_temporary(&self) -> SqlResult<()> {
         let now = (self.clock)();
         let unclaimed = self.presence.state.lock().unclaimed(now);
-        if !self.presence.state.lock().schemas.is_empty() {
-            self.jobs.sessions.wake();
-        }
         for chunk in unclaimed.chunks(CHUNK) {
             let txn = self.store.begin(Begin::default()).await?;
             let descriptors = chunk.iter().copied().map(keys::descriptor).collect();
@@ -172,8 +178,12 @@ impl Engine {
                 self.presence.state.lock().claims.insert(schema, claim);
             }
         }
+        let state = &mut *self.presence.state.lock();
         if !unclaimed.is_empty() {
-            self.presence.state.lock().last_round = now;
+            state.last_round = now;
+        }
+        if let Some(due) = state.next_round() {
+            self.jobs.sessions.wake_in(due - now);
         }
         Ok(())
     }

@@ -117,6 +117,31 @@ async fn commits_within(cluster: &FakeCluster, seconds: u64) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_end_of_a_session_releases_each_kind_of_claim_in_an_idle_cluster() {
+    for (setup, user, work) in [
+        (LIMITED, "ann", ""),
+        (
+            "CREATE ROLE ann LOGIN; ALTER DATABASE meridian CONNECTION LIMIT 1",
+            "ann",
+            "",
+        ),
+        ("", "me", "CREATE TEMP TABLE mine ()"),
+        ("", "me", LOCK),
+    ] {
+        let cluster = FakeCluster::new();
+        let [a, _b] = Node::linked(&cluster);
+        drop(a.session("meridian", setup).await);
+        let mut holder = a.tasks.engines.opened()[0].connect(user, "", &[]).await.unwrap();
+        run(&mut holder, work).await.unwrap();
+        pass(200).await;
+        assert_eq!(count(&cluster, keys::liveness_leases()).await, 1, "{setup}{work}");
+        drop(holder);
+        pass(3).await;
+        assert_eq!(count(&cluster, keys::liveness_leases()).await, 0, "{setup}{work}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_dies_at_rest_loses_its_claims_after_their_term() {
     let cluster = FakeCluster::new();
     let [a, b] = Node::linked(&cluster);

@@ -88,6 +88,27 @@ async fn a_slot_whose_changes_are_trimmed_is_lost_instead_of_skipping_them() {
 }
 
 #[tokio::test]
+async fn a_silent_consumer_is_asked_for_a_reply_and_then_closed() {
+    let server = Server::open().await;
+    let sql = server.connect().await;
+    for text in [SETUP, CREATE] {
+        rows(&sql, text).await;
+    }
+    let silent = consumer(&server).await;
+    silent.query("SET wal_sender_timeout = '4s'").await.unwrap();
+    silent.begin_copy(START).await.unwrap();
+    let mut requests = 0;
+    let error = loop {
+        match silent.receive().await {
+            Ok(keepalive) => requests += keepalive.unwrap().last().unwrap(),
+            Err(error) => break error,
+        }
+    };
+    assert!(error.message.contains("replication timeout"), "{error}");
+    assert_eq!(requests, 1);
+}
+
+#[tokio::test]
 async fn an_idle_slot_follows_other_commits_but_not_that_of_the_head() {
     let server = Server::open().await;
     let (sql, client) = (server.connect().await, server.store());

@@ -1,6 +1,7 @@
 //! The commands of a replication connection, and the stream of START_REPLICATION.
 
 use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -8,7 +9,7 @@ use futures::future::BoxFuture;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Replication, Reply, WalSender};
 use meridian_sql_types::{SqlError, SqlResult, interrupt};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Connection;
 use crate::channel::Channel;
@@ -16,7 +17,7 @@ use crate::stop::Stop;
 use crate::wire::request::Request;
 use crate::wire::{standby, violation};
 
-/// How often a consumer is told that the position has advanced.
+/// How often at most a consumer is told that the position has advanced.
 const TICK: Duration = Duration::from_millis(200);
 /// The minimum interval between two commits of a slot's position.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,8 +99,8 @@ async fn exchange(
     let sender_timeout = Duration::from_millis(channel.session.timeout_ms("wal_sender_timeout"));
     let clock = channel.session.context().clone();
     let io = &mut channel.io;
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut earliest_tick = Instant::now();
+    let mut tick = pin!(sleep_until(earliest_tick));
     let (mut heard, mut told, mut confirmed) = (Instant::now(), Instant::now(), Instant::now());
     let (mut told_position, mut has_asked) = (0, false);
     let mut storing = None;
@@ -111,9 +112,24 @@ async fn exchange(
         shown.sent = at.sent;
         *clock.backend.wal_sender() = Some(shown);
         let is_full = io.is_full();
+        // An idle stream wakes only for a keepalive, or for a consumer that is silent.
+        let mut idle_until = told + KEEPALIVE_INTERVAL;
+        if !sender_timeout.is_zero() {
+            idle_until = idle_until.min(heard + sender_timeout / 2);
+        }
+        let is_idle = at.sent <= told_position && at.flushed <= at.stored;
+        let due = if is_idle {
+            earliest_tick.max(idle_until)
+        } else {
+            earliest_tick
+        };
+        if tick.deadline() != due {
+            tick.as_mut().reset(due);
+        }
         tokio::select! {
             biased;
-            _ = ticks.tick() => {
+            () = &mut tick => {
+                earliest_tick = Instant::now() + TICK;
                 interrupt::settle();
                 let is_late = !sender_timeout.is_zero() && heard.elapsed() >= sender_timeout / 2;
                 if is_late && heard.elapsed() >= sender_timeout {

@@ -110,10 +110,14 @@ impl Call<'_> {
             .iter()
             .map(|it| (it.key.clone(), it.value.clone()))
             .collect();
-        if let Ok(Ok(places)) = timeout(NAMING_TIMEOUT, self.engines.places(&stored)).await {
-            for (finding, place) in unnamed.into_iter().zip(places) {
-                finding.place = place;
+        match timeout(NAMING_TIMEOUT, self.engines.places(&stored)).await {
+            Ok(Ok(places)) => {
+                for (finding, place) in unnamed.into_iter().zip(places) {
+                    finding.place = place;
+                }
             }
+            Ok(Err(error)) => tracing::warn!(%error, "the rows of violations cannot be named"),
+            Err(_) => tracing::warn!("the rows of violations were not named in time"),
         }
     }
 }

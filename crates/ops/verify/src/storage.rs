@@ -163,6 +163,7 @@ pub(crate) async fn read(env: &Env, node: &NodeName, at: Timestamp, read: Read) 
     let answered: Result<Result<_, tonic::Status>, _> =
         timeout(Duration::from_millis(READ_TIMEOUT_MS + 500), call).await;
     let Ok(Ok(Some(batch))) = answered else {
+        tracing::debug!(%node, ?answered, "a storage node has not answered a read");
         return Err("it does not answer".to_owned());
     };
     match batch.replies.into_iter().next().and_then(|reply| reply.result) {

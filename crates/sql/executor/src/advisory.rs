@@ -275,6 +275,7 @@ impl ExecutionContext {
         handover
             .seen_through(&*self.session.store, &*self.txn)
             .await
+            .inspect_err(|error| tracing::debug!(%error, "the last holder of a lock cannot be read"))
             .ok()?
     }
 

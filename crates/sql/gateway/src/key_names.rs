@@ -62,10 +62,14 @@ impl KeyNames {
     pub async fn of(client: &Client, nodes: &[NodeStatus]) -> Self {
         match tokio::time::timeout(CATALOG_TIMEOUT, Self::read(client, databases_of_borders(nodes))).await {
             Ok(Ok(names)) => names,
-            failed => Self {
-                is_refused: matches!(failed, Ok(Err(error)) if error.is_lasting()),
-                ..Self::default()
-            },
+            failed => {
+                let error = failed.ok().and_then(Result::err);
+                tracing::debug!(?error, "the names of tables are unreadable, or late");
+                Self {
+                    is_refused: error.is_some_and(|error| error.is_lasting()),
+                    ..Self::default()
+                }
+            }
         }
     }
 

@@ -112,7 +112,9 @@ impl Options {
     /// to the system's directory for temporary files, if that is writable.
     pub fn within(budget: Arc<Budget>) -> Self {
         Self {
-            temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
+            temp_space: temp_files::space(std::env::temp_dir(), None)
+                .inspect_err(|error| tracing::debug!(%error, "the system's temporary directory is unusable"))
+                .ok(),
             ..Self::without_files(budget)
         }
     }

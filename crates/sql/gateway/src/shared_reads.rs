@@ -240,9 +240,11 @@ impl SharedReads {
     async fn read_for(&self, group: OpenGroup<'_>, own: &[Bytes]) -> Option<Found> {
         let group = group.gather(own).await?;
         let Ok(found) = timeout(GROUP_TIMEOUT, self.request(&group.keys)).await else {
+            tracing::debug!("a shared read got no answer in time, so sessions read alone");
             self.requests.state.lock().suspended_until = Some(Instant::now() + SUSPENSION);
             return None;
         };
+        let found = found.inspect_err(|error| tracing::debug!(%error, "a shared read failed"));
         group.answer(&found.ok()?)
     }
 

@@ -153,7 +153,7 @@ async fn connect(stream: Socket, address: SocketAddr, server: Arc<Server>) {
     match entered {
         Ok(Ok(Some((connection, _slot)))) => connection.run().await,
         Ok(Ok(None)) => {}
-        Ok(Err(_)) => tracing::debug!(%address, "a client left before it had a session"),
+        Ok(Err(stop)) => tracing::debug!(%address, ?stop, "a client left before it had a session"),
         Err(_) => tracing::debug!(%address, "a login took too long"),
     }
 }

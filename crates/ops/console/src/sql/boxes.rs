@@ -248,6 +248,7 @@ impl Session {
                 running.await
             }
         };
+        let answer = answer.inspect_err(|failure| tracing::debug!(?failure, "a query of the console failed"));
         let mut answer = answer.ok().filter(|answer| answer.error.is_none())?;
         answer.results.pop().map(|result| result.rows)
     }

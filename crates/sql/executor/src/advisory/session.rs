@@ -527,7 +527,11 @@ impl SessionLocks {
         };
         let recorded = async {
             // An error that lasts is reported by the attempt after the grant.
-            let record = self.record_early(named, since, now).await.ok().flatten()?;
+            let record = self
+                .record_early(named, since, now)
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "a lock is recorded only after its grant"))
+                .ok()??;
             if let Either::Left((Ok(()), _)) = select(is_granted, self.store.sleep(GRANT_MS)).await {
                 return Some(record);
             }

@@ -18,7 +18,7 @@ use meridian_sql_ir::records::{decode, load_range};
 use meridian_sql_ir::store::{Begin, Transaction, read_key};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::roles::{Record, Roles};
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::Engine;
 use super::client::EngineSession;
@@ -188,9 +188,10 @@ impl Engine {
     ) -> SqlResult<Option<Arc<Roles>>> {
         let committed = open.workspace.committed();
         let theirs = record.decode(read_key(&committed, record.key(), false).await?)?;
+        let log = |error: &SqlError| tracing::debug!(%error, "the roles cannot be merged");
         // Its commit will not look at these removals again, so it must have stored none of them.
         if applied_removals(&committed).await? < theirs.last_removal()
-            || open.check_removals(context).await.is_err()
+            || open.check_removals(context).await.inspect_err(log).is_err()
             || !self.merge_roles(open, record, context).await?
         {
             return Ok(None);

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -291,7 +292,10 @@ impl EngineSession {
         };
         if let Some((schema, name)) = names.and_then(|names| names.schema.as_ref().zip(names.table.as_ref()))
             && let Some(open) = self.open.as_ref().filter(may_be_old)
-            && let Ok((latest, _)) = self.engine.latest_catalog(&open.before).await
+            && let Some((latest, _)) = logged(
+                self.engine.latest_catalog(&open.before).await,
+                "look for newer partitions",
+            )
             && (open.before.differing_tables(&latest))
                 .filter(|old| old.name == *name && open.before.schema_name(old.schema) == schema)
                 .any(|old| old.has_other_partitions_in(&latest))

@@ -89,7 +89,9 @@ async fn report(worker: &Worker, source: &Source) -> SqlResult<!> {
 /// If the connection is broken, receiving fails too, and with the publisher's reason.
 async fn confirm(worker: &Worker, source: &Source, wants_reply: bool) {
     let status = standby_status(worker.position.load(Relaxed), worker.now(), wants_reply);
-    let _ = source.publisher.send(status).await;
+    if let Err(error) = source.publisher.send(status).await {
+        tracing::debug!(%error, "a publisher cannot be told the position");
+    }
 }
 
 fn message_of(received: SqlResult<Option<Bytes>>) -> SqlResult<Bytes> {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::channel::{mpsc, oneshot};
 use futures::future::BoxFuture;
 use meridian_client::Key;
 use meridian_sql::SqlResult;
@@ -118,6 +120,20 @@ impl Store for Dying {
     }
 }
 
+async fn stored(server: &Server, range: (Bytes, Bytes)) -> Vec<(Bytes, Bytes)> {
+    let store = ClientStore::new(server.store());
+    let txn = store.begin(Begin::only_reading()).await.unwrap();
+    read_range(&*txn, range).await.unwrap()
+}
+
+/// How many keys the second database has.
+async fn copied_keys(server: &Server) -> usize {
+    let start = Bytes::from(keys::within_database(1));
+    stored(server, (start.clone(), keys::prefix_end(&start)))
+        .await
+        .len()
+}
+
 #[tokio::test]
 async fn the_copy_of_a_dead_node_is_never_seen_and_is_deleted() {
     let (server, _) = Server::with_engine(Default::default()).await;
@@ -136,14 +152,7 @@ async fn the_copy_of_a_dead_node_is_never_seen_and_is_deleted() {
         result = &mut copying => panic!("{result:?}"),
         () = has_died.notified() => {}
     }
-    let copied = async || {
-        let start = Bytes::from(keys::within_database(1));
-        let txn = store().begin(Begin::only_reading()).await.unwrap();
-        read_range(&*txn, (start.clone(), keys::prefix_end(&start)))
-            .await
-            .unwrap()
-            .len()
-    };
+    let copied = async || copied_keys(&server).await;
     assert_eq!(
         rows(&client, "SELECT datname FROM pg_database").await,
         ["meridian"]
@@ -158,4 +167,64 @@ async fn the_copy_of_a_dead_node_is_never_seen_and_is_deleted() {
     sorting_engine(store(), 20).collect_garbage().await.unwrap();
     assert_eq!(copied().await, 0);
     rows(&client, "CREATE DATABASE copy TEMPLATE meridian").await;
+}
+
+/// Holds each transaction that may write after it has got its snapshot, until the test drops its
+/// sender.
+struct Stepping(ClientStore, mpsc::UnboundedSender<oneshot::Sender<()>>);
+
+impl Store for Stepping {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        Box::pin(async move {
+            let txn = self.0.begin(begin).await?;
+            let (hold, released) = oneshot::channel();
+            if !begin.read_only {
+                txn.get(vec![keys::next_database()], false).await?;
+                if self.1.unbounded_send(hold).is_ok() {
+                    released.await.unwrap_err();
+                }
+            }
+            Ok(txn)
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_chunk_renews_the_mark_for_older_nodes_and_loses_to_a_collector() {
+    let (server, _) = Server::with_engine(Default::default()).await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t AS SELECT generate_series(1, 300) id").await;
+    let store = || ClientStore::new(server.store());
+    let (sender, mut steps) = mpsc::unbounded();
+    let minute = Arc::new(AtomicI64::new(0));
+    let shown = minute.clone();
+    let engine = sorting_engine_at(Stepping(store(), sender), move || shown.load(Relaxed));
+    let mut session = engine.session("me", &[]).unwrap();
+    let collecting = async {
+        let mut held = steps.next().await;
+        while copied_keys(&server).await == 0 {
+            drop(held);
+            held = steps.next().await;
+        }
+        minute.store(8, Relaxed);
+        drop(held);
+        let held = steps.next().await;
+        // Nodes before 0.1.47 read only this time.
+        let (_, mark) = stored(&server, keys::unfinished_copies()).await.remove(0);
+        assert_eq!(mark[..8], (18 * 60_000_000_i64).to_be_bytes());
+        sorting_engine(store(), 17).collect_garbage().await.unwrap();
+        assert!(copied_keys(&server).await > 0);
+        // The snapshot of the held chunk still has the mark.
+        sorting_engine(store(), 19).collect_garbage().await.unwrap();
+        drop((steps, held));
+    };
+    let copying = run(&mut session, "CREATE DATABASE copy TEMPLATE meridian");
+    let (copied, ()) = tokio::join!(copying, collecting);
+    assert_eq!(copied.unwrap_err().code, "55000");
+    assert_eq!(copied_keys(&server).await, 0);
+    assert!(stored(&server, keys::unfinished_copies()).await.is_empty());
+    assert_eq!(
+        rows(&client, "SELECT datname FROM pg_database").await,
+        ["meridian"]
+    );
 }

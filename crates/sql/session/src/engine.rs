@@ -321,14 +321,15 @@ impl Engine {
             clock: clock.clone(),
             doubt_leases: Box::new(move || node.jobs.of_node(Kind::Challenges).run_within(Duration::ZERO)),
         });
+        let jobs = jobs::DatabaseJobs::new(&monitor.jobs, &options.database);
         Arc::new(Self {
             claimant,
             statistics,
             transactions,
             queue: notifications::Queue::default(),
             siblings: Mutex::default(),
-            hub: notifications::Hub::new(store.clone(), monitor.jobs.commits()),
-            jobs: jobs::DatabaseJobs::new(&monitor.jobs, &options.database),
+            hub: notifications::Hub::new(store.clone(), jobs.notifications.clone(), monitor.jobs.commits()),
+            jobs,
             newest_version: monitor.announcements.catalog_version(database),
             removals,
             monitor,
@@ -398,15 +399,18 @@ impl Engine {
             if self.has_open_transaction() || !self.presence.sessions.reports().is_empty() {
                 self.jobs.wake_for_transaction();
             }
-            // The end of a session with claims is no event.
-            if self.liveness.claim_count() > 0 {
-                self.jobs.sessions.wake();
-            }
+            let had_claims = self.liveness.claim_count() > 0;
             let mut result = self.releases.finish_all().await;
             result = result.and(self.transactions.end_leases().await);
             result = result.and(self.claim_temporary().await);
             result = result.and(self.show_progress().await);
-            result.and(self.publish_sessions().await)
+            result = result.and(self.publish_sessions().await);
+            // A claim may outlast the event of its session's end, or lapse. A commit follows both:
+            // that of the lease, or the drop of a temporary schema.
+            if had_claims || self.liveness.claim_count() > 0 {
+                self.jobs.sessions.wake_on_commit();
+            }
+            result
         })
     }
 

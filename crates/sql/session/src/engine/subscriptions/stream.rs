@@ -89,7 +89,9 @@ async fn report(worker: &Worker, source: &Source) -> SqlResult<!> {
 /// If the connection is broken, receiving fails too, and with the publisher's reason.
 async fn confirm(worker: &Worker, source: &Source, wants_reply: bool) {
     let status = standby_status(worker.position.load(Relaxed), worker.now(), wants_reply);
-    let _ = source.publisher.send(status).await;
+    if let Err(error) = source.publisher.send(status).await {
+        tracing::debug!(%error, "a publisher cannot be told the position");
+    }
 }
 
 fn message_of(received: SqlResult<Option<Bytes>>) -> SqlResult<Bytes> {
@@ -125,20 +127,22 @@ impl Stream<'_> {
 
     async fn take(&mut self, received: Received, bytes: usize) -> SqlResult<()> {
         let (worker, Received { lsn, time, message }) = (self.worker, received);
-        {
-            let (now, mut status) = (worker.now(), worker.status.lock());
+        worker.status.send_if_modified(|status| {
+            let now = worker.now();
             let is_recent = |(_, shown): (i64, i64)| {
                 !worker.stores_keepalives.load(Relaxed) || now.saturating_sub(shown) < KEEPALIVE_MICROS
             };
             let has_news = lsn > status.received || !matches!(message, Message::Keepalive);
-            if has_news || !status.message_times.is_some_and(is_recent) {
+            let must_store = has_news || !status.message_times.is_some_and(is_recent);
+            if must_store {
                 status.received = status.received.max(lsn);
                 status.message_times = Some((time, now));
             } else {
                 let mut keepalives = worker.engine.monitor.keepalives.lock();
                 keepalives.insert(worker.subscription.oid.0, (time, now));
             }
-        }
+            must_store
+        });
         match (message, self.current) {
             (Message::Keepalive, None) if !self.has_complete => {
                 worker.applied_until.store(time, Relaxed);
@@ -227,9 +231,7 @@ impl Stream<'_> {
         let position = self.worker.position.load(Relaxed);
         self.worker
             .status
-            .lock()
-            .failure
-            .take_if(|failure| failure.lsn < position);
+            .send_if_modified(|status| status.failure.take_if(|failure| failure.lsn < position).is_some());
     }
 
     /// Writes the batch into the transaction, which begins now if there is none.

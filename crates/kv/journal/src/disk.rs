@@ -83,7 +83,7 @@ pub fn initialise_in(files: &dyn Files, identity: &DiskIdentity) -> Result<(), S
 
 /// [`replace`] for any kind of files.
 pub fn replace_in(files: &dyn Files, identity: &DiskIdentity) -> Result<(), StartError> {
-    check_copied(files)?;
+    check_copied(files, &identity.node)?;
     // Write the new identity first: after a crash at this point, the rest of the old disk does not
     // match it and is refused.
     write(files, identity)?;
@@ -96,18 +96,20 @@ pub fn replace_in(files: &dyn Files, identity: &DiskIdentity) -> Result<(), Star
 }
 
 /// Fails if the log has the only copy of commits that the cluster has lost.
-fn check_copied(files: &dyn Files) -> Result<(), StartError> {
-    let Ok(old) = load_from(files) else {
-        return Ok(());
+fn check_copied(files: &dyn Files, node: &NodeName) -> Result<(), StartError> {
+    let alarms = Alarms::load(files)?;
+    let why = match load_from(files) {
+        Ok(old) if alarms.uncopied(&old.disk_id.to_string(), files).is_some() => {
+            "its log has the only copy of commits that the cluster has lost. Make sure that the disk has room, \
+             and run the node until it has written them to a file `lost-*.commits`"
+                .to_owned()
+        }
+        Err(error) if alarms.has_uncopied_of(node, files) => format!(
+            "its log may have the only copy of commits that the cluster has lost, and the node cannot write \
+             them out ({error}). Move the directory to a safe place, and replace an empty one"
+        ),
+        _ => return Ok(()),
     };
-    if Alarms::load(files)?
-        .uncopied(&old.disk_id.to_string(), files)
-        .is_none()
-    {
-        return Ok(());
-    }
-    let why = "its log has the only copy of commits that the cluster has lost. Make sure that the disk has room, \
-               and run the node until it has written them to a file `lost-*.commits`";
     Err(StartError::io(
         "replace",
         &files.describe("."),

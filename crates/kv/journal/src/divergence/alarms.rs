@@ -7,6 +7,7 @@ use std::io;
 use meridian_rpc::figure;
 use meridian_rpc::internal::LostCommitsAlarm;
 use meridian_rpc::lost_commits::FIGURE_PREFIX;
+use meridian_types::NodeName;
 
 use crate::error::StartError;
 use crate::files::Files;
@@ -69,6 +70,12 @@ impl Alarms {
     pub fn uncopied(&self, disk: &str, files: &dyn Files) -> Option<&LostCommitsAlarm> {
         let alarm = self.0.get(disk).filter(|alarm| !alarm.is_dismissed)?;
         files.open(&kept::lost_name(disk)).is_err().then_some(alarm)
+    }
+
+    /// Whether that holds for any disk of the node, for a disk whose identity cannot be read.
+    pub fn has_uncopied_of(&self, node: &NodeName, files: &dyn Files) -> bool {
+        let mut own = self.0.values().filter(|alarm| alarm.node == node.0);
+        own.any(|alarm| self.uncopied(&alarm.disk, files).is_some())
     }
 
     /// The figures for the node's status.

@@ -366,6 +366,13 @@ async fn a_disk_is_not_replaced_before_its_lost_commits_are_copied() {
     let refusal = disk::replace_in(&files, &identity("j2", 9)).unwrap_err();
     assert!(refusal.to_string().contains("run the node until"), "{refusal}");
 
+    let registration = files.content("IDENTITY").unwrap();
+    files.set_content("IDENTITY", b"damaged".to_vec());
+    let refusal = disk::replace_in(&files, &identity("j2", 9)).unwrap_err();
+    assert!(refusal.to_string().contains("replace an empty one"), "{refusal}");
+    disk::replace_in(&MemoryFiles::new(), &identity("j2", 9)).unwrap();
+    files.set_content("IDENTITY", registration);
+
     let holder = start(&world, "j2", &files).await;
     sleep(SETTLE).await;
     holder.stop().await;

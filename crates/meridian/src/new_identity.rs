@@ -117,10 +117,17 @@ pub(crate) fn check_directory(node: &NodeSection, cluster: &ClusterSection) -> R
     if belongs(cluster, found) {
         return Ok(());
     }
-    let holds_data = [Role::Journal, Role::Storage]
+    let mut holds_data = false;
+    for dir in [Role::Journal, Role::Storage]
         .into_iter()
         .filter_map(|role| service_dir(node, role))
-        .any(|dir| std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()));
+    {
+        match std::fs::read_dir(&dir) {
+            Ok(mut entries) => holds_data |= entries.next().is_some(),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => return Err(Error::io("list the directory", &dir)(error)),
+        }
+    }
     if found.is_none() && !holds_data {
         return mark(dir, cluster);
     }

@@ -9,14 +9,13 @@ use meridian_sql::engine::{Engine, Options};
 use meridian_sql::error::state;
 use meridian_sql::liveness::Liveness;
 use meridian_sql::store::{Begin, Store};
+use meridian_sql::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql::{SqlError, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
-/// The time from 1970 to 2000, where PostgreSQL's timestamps begin.
-const EPOCH: Duration = Duration::from_secs(946_684_800);
 /// Bulk-loaded rows, for tables that nobody published, are deleted after a day.
 const TOMORROW: Duration = Duration::from_secs(25 * 3_600);
 
@@ -30,8 +29,8 @@ pub(super) struct Inspector {
 impl Inspector {
     pub(super) fn new(client: Client) -> Self {
         let tomorrow = || {
-            let since = (SystemTime::now() + TOMORROW).duration_since(UNIX_EPOCH + EPOCH);
-            i64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(i64::MAX)
+            let since = (SystemTime::now() + TOMORROW).duration_since(UNIX_EPOCH);
+            i64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(i64::MAX) - UNIX_EPOCH_MICROS
         };
         let store = Arc::new(ClientStore::new(client.clone()));
         let engine = Engine::new(store, Arc::new(tomorrow), Options::default());

@@ -268,7 +268,9 @@ impl Keeper {
     async fn overwritten(&self) {
         loop {
             sleep(self.ttl / 3).await;
-            if let Ok(holder) = self.client.leader(self.key.clone()).await
+            let read = self.client.leader(self.key.clone()).await;
+            if let Ok(holder) =
+                read.inspect_err(|error| tracing::debug!(%error, "a held lock cannot be read"))
                 && holder.is_none_or(|holder| holder.timestamp != self.token)
             {
                 return;

@@ -231,7 +231,9 @@ impl Drop for Transaction {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let open = open.clone();
             runtime.spawn(async move {
-                let _ = open.session.post(open.number, open.deadline(), rollback()).await;
+                if let Err(error) = open.session.post(open.number, open.deadline(), rollback()).await {
+                    tracing::debug!(?error, "a dropped transaction is left to time out");
+                }
             });
         }
     }

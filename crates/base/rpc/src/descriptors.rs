@@ -62,7 +62,10 @@ mod system {
         // descriptors.
         let limit = match setrlimit(Resource::Nofile, raised) {
             Ok(()) => maximum,
-            Err(_) => current,
+            Err(error) => {
+                tracing::warn!(%error, ?current, "the limit of open files cannot be raised");
+                current
+            }
         };
         limit.unwrap_or(u64::MAX)
     }

@@ -127,5 +127,10 @@ async fn serve_incoming<T>(
         .await;
     drop(closes);
     connections.close();
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, connections.wait()).await;
+    if tokio::time::timeout(DRAIN_TIMEOUT, connections.wait())
+        .await
+        .is_err()
+    {
+        tracing::debug!(open = connections.len(), "connections did not end in time");
+    }
 }

@@ -81,6 +81,7 @@ impl Processor {
             .storage
             .get_as(at, keys.to_vec(), deadline, &span, true)
             .await
+            .inspect_err(|error| tracing::debug!(%error, "a read without a transaction failed"))
             .ok()?;
         check_values(&values).ok()?;
         let mut found = Vec::with_capacity(values.len());

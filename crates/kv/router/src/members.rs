@@ -136,7 +136,7 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
                         "the members have changed meanwhile: try again",
                     ));
                 }
-                Err(_) => {}
+                Err(error) => tracing::debug!(%error, "a removal is tried again with the new members"),
             },
             _ => sleep(POLL_INTERVAL).await,
         }

@@ -53,16 +53,11 @@ impl Follower {
         let mut pauses = first_pauses.clone();
         loop {
             for (index, node) in self.journals.iter().enumerate() {
-                match self.open(node).await {
-                    Ok(stream) => {
-                        pauses = first_pauses.clone();
-                        self.follow(index, stream, &mut rng).await;
-                        // Start again with the nearest node.
-                        break;
-                    }
-                    Err(status) => {
-                        tracing::debug!(journal = %node, %status, "committed positions: the journal node does not answer")
-                    }
+                if let Ok(stream) = self.open(node).await {
+                    pauses = first_pauses.clone();
+                    self.follow(index, stream, &mut rng).await;
+                    // Start again with the nearest node.
+                    break;
                 }
             }
             tokio::time::sleep(pauses.next(&mut rng)).await;
@@ -73,7 +68,10 @@ impl Follower {
         let mut client = journal_client(&self.network, node);
         let streams = self.streams.iter().map(|stream| stream.0).collect();
         let call = client.watch(direct::subscription(WatchRequest { streams }));
-        in_time(OPEN_TIMEOUT, call).await.map(direct::replies)
+        let opened = in_time(OPEN_TIMEOUT, call).await.map(direct::replies);
+        opened.inspect_err(|status| {
+            tracing::debug!(journal = %node, %status, "committed positions: the journal node does not answer");
+        })
     }
 
     /// Reads from a node until its stream breaks. Switches to a node that knows more, and back to

@@ -36,7 +36,9 @@ impl Journal {
             return;
         }
         // A feed of this stream begins at its newest map. After a failure nothing is trimmed.
-        let Ok(Fetched::Entries(entries)) = self.read_committed(StreamId::META, Lsn(0), 1) else {
+        let read = self.read_committed(StreamId::META, Lsn(0), 1);
+        let read = read.inspect_err(|error| tracing::debug!(%error, "the newest map cannot be read"));
+        let Ok(Fetched::Entries(entries)) = read else {
             return;
         };
         let Some(entry) = entries.first().filter(|entry| entry.kind() == Kind::Map) else {

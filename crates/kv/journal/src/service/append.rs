@@ -70,7 +70,7 @@ async fn receive_all(
             () = &mut owner_gone => return Ok(()),
             message = input.try_next() => message,
         };
-        // A broken connection needs no error.
+        let message = message.inspect_err(|status| tracing::debug!(%status, "an owner's connection broke"));
         let Ok(Some(batch)) = message else { return Ok(()) };
         activity.note();
         let id = match *connection {

@@ -202,13 +202,15 @@ async fn find_closed(
     deadline: Instant,
 ) -> Option<Timestamp> {
     let left = || deadline.saturating_duration_since(Instant::now());
+    let note = |error: &KvError| tracing::debug!(%error, "storage tells no closed timestamp");
     let until = Instant::now() + ALL_SHARDS_TIMEOUT.min(left() / 4);
-    let of_all = processor.storage.closed(&KeyRange::all(), until).await.ok();
+    let of_all = processor.storage.closed(&KeyRange::all(), until).await;
+    let of_all = of_all.inspect_err(note).ok();
     if keys.is_empty() || of_all.is_some_and(|closed| closed >= oldest) {
         return of_all;
     }
     let until = Instant::now() + left() / 2;
-    processor.storage.closed(keys, until).await.ok()
+    processor.storage.closed(keys, until).await.inspect_err(note).ok()
 }
 
 /// R1: at or above every commit that was acknowledged before.

@@ -13,6 +13,7 @@ use super::directory::{CHECKPOINT, MANIFEST};
 use super::format::{self, Checksums, Content, Versions};
 use super::output::FrameWriter;
 use super::{DIRECTORY, Header, Next, PART_BYTES, Reader};
+use crate::error::CheckpointFault;
 use crate::store::VersionWrite;
 
 /// The name of the file until it is complete. A node that starts leaves it alone.
@@ -59,11 +60,13 @@ impl InitialCheckpoint {
             content: Content::Whole,
         };
         let (mut end, mut sums, mut versions, mut last) = (0, Checksums::default(), 0, None);
-        if let Ok((found, mut reader)) = Reader::open(file.clone())
+        let note_end =
+            |error: &CheckpointFault| tracing::debug!(%error, "an unfinished checkpoint ends here");
+        if let Ok((found, mut reader)) = Reader::open(file.clone()).inspect_err(note_end)
             && (Header { id, ..found }) == header
         {
             // The first frame that is torn or missing marks where to continue.
-            while let Ok(Next::Versions(frame)) = reader.next() {
+            while let Ok(Next::Versions(frame)) = reader.next().inspect_err(note_end) {
                 (end, sums) = (reader.at, reader.sums);
                 versions += frame.iter().count() as u64;
                 last = frame.iter().last().map(|version| version.key.into());

@@ -55,7 +55,8 @@ pub enum Listener {
 /// How a server treats the connections that it has accepted.
 #[derive(Clone, Default)]
 pub struct ConnectionPolicy {
-    /// The client of an older connection is asked to open a new one. Open calls continue.
+    /// The client of an older connection is asked to open a new one. Open calls continue. A node is
+    /// never asked: its next calls would fail, and its lasting streams would keep both connections.
     pub max_age: Option<Duration>,
     /// The server's pings rest while this activity is quiescent.
     pub activity: Option<Activity>,

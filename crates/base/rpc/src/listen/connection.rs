@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
-use http::Extensions;
+use http::{Extensions, HeaderMap};
 use meridian_tls::Peer;
 use meridian_types::NodeName;
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use crate::descriptors::DescriptorPermit;
+use crate::guard::NODE;
 
 /// One accepted connection. Every request that arrives over it has this among its extensions. Cheap
 /// to clone.
@@ -41,6 +42,8 @@ struct Inner {
     /// When the last call ended, or when the connection was accepted if it has had none.
     last_used: Mutex<Instant>,
     is_closing: AtomicBool,
+    /// Whether a call has named a node as its caller. That proves nothing, so it grants no right.
+    is_of_node: AtomicBool,
     reader: AtomicWaker,
     /// Connections to other nodes that carry only this connection's calls. They close with it.
     channels: Mutex<BTreeMap<NodeName, (Channel, DescriptorPermit)>>,
@@ -68,6 +71,7 @@ impl Connection {
             calls: AtomicUsize::new(0),
             last_used: Mutex::new(Instant::now()),
             is_closing: AtomicBool::new(false),
+            is_of_node: AtomicBool::new(false),
             reader: AtomicWaker::new(),
             channels: Mutex::default(),
             client_data: Mutex::default(),
@@ -93,6 +97,16 @@ impl Connection {
     pub fn client_data<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let mut client_data = self.0.client_data.lock();
         client_data.get_or_insert_default::<Arc<T>>().clone()
+    }
+
+    pub(super) fn is_of_node(&self) -> bool {
+        self.0.is_of_node.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_caller(&self, headers: &HeaderMap) {
+        if !self.is_of_node() && headers.contains_key(NODE) {
+            self.0.is_of_node.store(true, Ordering::Relaxed);
+        }
     }
 
     pub(super) fn on_call(&self) {

@@ -42,7 +42,8 @@ pub(super) async fn serve<T>(
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let connection = accepted.connection.clone();
-    let service = service_fn(move |request| call(routes.clone(), connection.clone(), request));
+    let own = connection.clone();
+    let service = service_fn(move |request| call(routes.clone(), own.clone(), request));
     let served = Builder::new(Executor)
         .timer(PingTimer(activity))
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
@@ -56,10 +57,13 @@ pub(super) async fn serve<T>(
         .serve_connection(TokioIo::new(accepted), service);
     let mut served = pin!(served);
     let is_due = async {
-        match max_age {
-            Some(age) => sleep(age).await,
-            None => std::future::pending().await,
+        if let Some(age) = max_age {
+            sleep(age).await;
+            if !connection.is_of_node() {
+                return;
+            }
         }
+        std::future::pending().await
     };
     let ended = tokio::select! {
         biased;
@@ -81,6 +85,7 @@ fn call(
     mut request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response<CountedBody>, !>> {
     let open = OpenCall::new(connection.clone());
+    connection.note_caller(request.headers());
     request.extensions_mut().insert(connection);
     let limit = crate::timeout::of_call(request.headers());
     let answer = routes.oneshot(request.map(Body::new));
@@ -182,6 +187,17 @@ mod tests {
         assert_eq!(ask(&mut client, "1M").await.unwrap(), Code::Ok);
         assert!(ask(&mut client, "1M").await.is_err());
         assert!(!server.is_finished());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_connection_of_a_node_has_no_age_limit() {
+        let (mut client, _server) = connect(Some(ANSWER_AFTER / 2), CancellationToken::new()).await;
+        let request = Request::post("http://node/Slow/Call").header(crate::guard::NODE, "n2");
+        client
+            .send_request(request.body(Body::empty()).unwrap())
+            .await
+            .unwrap();
+        assert_eq!(ask(&mut client, "1M").await.unwrap(), Code::Ok);
     }
 
     #[tokio::test(start_paused = true)]

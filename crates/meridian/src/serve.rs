@@ -224,8 +224,8 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
 }
 
 /// The maximum age of a client's connection: 75 to 100 % of the configured age. The jitter keeps
-/// the processes of a cluster from all renewing theirs at the same time. Nodes without the router
-/// role have no limit: their callers are other nodes, which check their connections themselves.
+/// the processes of a cluster from all renewing theirs at the same time. Only routers have clients.
+/// The connections of other nodes have no limit.
 fn max_connection_age(node: &NodeSection, seed: u64) -> Option<Duration> {
     let age = Duration::from_millis(node.settings.router.max_connection_age_ms);
     let part = StdRng::seed_from_u64(seed).random_range(0.75..=1.0);

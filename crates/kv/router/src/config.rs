@@ -31,8 +31,9 @@ pub struct Config {
     pub drain_ms: u64,
     /// The age at which clients are asked to replace a session or connection, in milliseconds; 0:
     /// never. A random factor between 0.75 and 1 applies. Renewal spreads clients over new routers
-    /// and makes them look up addresses again. A session whose client ignores the request is cut 5
-    /// minutes later, when no transaction can be open in it.
+    /// and makes them look up addresses again. Connections between nodes are not renewed. A session
+    /// whose client ignores the request is cut 5 minutes later, when no transaction can be open in
+    /// it.
     pub max_connection_age_ms: u64,
     /// How long a node must be silent before others take over its data, and shards must stay small
     /// before they merge, in milliseconds. Below a minute, idle nodes keep reporting at their full

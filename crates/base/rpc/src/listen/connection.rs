@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use crate::descriptors::DescriptorPermit;
-use crate::guard::NODE;
+use crate::guard::is_from_node;
 
 /// One accepted connection. Every request that arrives over it has this among its extensions. Cheap
 /// to clone.
@@ -104,7 +104,7 @@ impl Connection {
     }
 
     pub(super) fn note_caller(&self, headers: &HeaderMap) {
-        if !self.is_of_node() && headers.contains_key(NODE) {
+        if !self.is_of_node() && is_from_node(headers) {
             self.0.is_of_node.store(true, Ordering::Relaxed);
         }
     }

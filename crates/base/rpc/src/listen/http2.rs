@@ -32,7 +32,7 @@ const MAX_CONCURRENT_STREAMS: u32 = 4_096;
 const MAX_CANCELLED_UNSEEN: usize = MAX_CONCURRENT_STREAMS as usize;
 
 /// Serves calls until the connection ends. After `max_age` or `shutdown`, the client is told to
-/// begin no more of them.
+/// begin no more of them. A node is told only at `shutdown`.
 pub(super) async fn serve<T>(
     accepted: Accepted<T>,
     routes: Routes,

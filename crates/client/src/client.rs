@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{Request, Response};
 use meridian_rpc::KvError;
 use meridian_rpc::direct::ValuesAt;
+use meridian_rpc::network::again_if_unsent;
 use meridian_rpc::v1::access_client::AccessClient;
 use meridian_rpc::v1::admin_client::AdminClient;
 use meridian_rpc::v1::archive_client::ArchiveClient;
@@ -494,7 +495,8 @@ impl Client {
         let mut last = Error::from(KvError::unavailable("there is no endpoint"));
         let targets = self.inner.pool.targets();
         for target in targets.iter() {
-            last = match timeout(self.inner.deadline, ask(target.transport())).await {
+            let call = again_if_unsent(|| ask(target.transport()));
+            last = match timeout(self.inner.deadline, call).await {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => {
                     let error = KvError::from_status(&status);

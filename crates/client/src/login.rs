@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
 use meridian_rpc::KvError;
+use meridian_rpc::network::again_if_unsent;
 use meridian_rpc::v1::LoginRequest;
 use meridian_rpc::v1::access_client::AccessClient;
 use tokio::sync::Mutex;
@@ -59,12 +60,15 @@ impl Login {
         if let Some(token) = token.as_ref().filter(|token| Instant::now() < token.renew) {
             return Ok((token.header.clone(), false));
         }
-        let request = LoginRequest {
-            user: self.user.clone(),
-            password: self.password.clone(),
-        };
-        let mut client = AccessClient::new(channel.clone());
-        let answer = timeout(LOGIN_TIMEOUT, client.login(request)).await;
+        let login = again_if_unsent(|| {
+            let request = LoginRequest {
+                user: self.user.clone(),
+                password: self.password.clone(),
+            };
+            let mut client = AccessClient::new(channel.clone());
+            async move { client.login(request).await }
+        });
+        let answer = timeout(LOGIN_TIMEOUT, login).await;
         let answer = answer.map_err(|_| Status::from(KvError::unavailable("the login got no answer")))?;
         let answer = answer.map_err(|status| match status.code() {
             Code::Unimplemented => {

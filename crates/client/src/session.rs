@@ -23,6 +23,7 @@ use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
 use meridian_rpc::direct::{self, Inbox, Messages, ReadNow};
+use meridian_rpc::network::again_if_unsent;
 use meridian_rpc::network::links::SLOW_SESSION;
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
@@ -189,6 +190,18 @@ impl Session {
     /// Opens a session and waits for the server's greeting. In this session a new transaction waits
     /// for a slot for at most `patience`.
     pub(crate) async fn open(target: &Target, patience: Duration) -> Result<Self, KvError> {
+        let name = &target.name;
+        timeout(HELLO_TIMEOUT, again_if_unsent(|| Self::greet(target, patience)))
+            .await
+            .map_err(|_| KvError::unavailable(format!("{name} does not answer")))?
+            .map_err(|status| {
+                KvError::from_status(&status)
+                    .unwrap_or_else(|| KvError::unavailable(format!("{name}: {}", describe(&status))))
+            })
+    }
+
+    /// One attempt of [`Self::open`].
+    async fn greet(target: &Target, patience: Duration) -> Result<Self, Status> {
         let (queue, queued) = mpsc::channel(QUEUE_OPS);
         let requests =
             Batches::new(queued, BATCH_OPS, BATCH_BYTES, |item: &Outgoing| item.bytes).map(|batch| {
@@ -205,23 +218,13 @@ impl Session {
         let mut kv = KvClient::new(target.transport())
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
-        let greeted = async {
-            let response = kv.session(request).await?;
-            let is_slow = response.metadata().contains_key(SLOW_SESSION);
-            let local = response.extensions().get().cloned();
-            let read_now = response.extensions().get::<ReadNow>().cloned();
-            let mut replies = direct::replies(response);
-            let first = replies.try_next().await?;
-            Ok::<_, Status>((replies, first, is_slow, local, read_now))
-        };
+        let response = kv.session(request).await?;
+        let is_slow = response.metadata().contains_key(SLOW_SESSION);
+        let local = response.extensions().get().cloned();
+        let read_now = response.extensions().get::<ReadNow>().cloned();
+        let mut replies = direct::replies(response);
+        let first = replies.try_next().await?;
         let name = &target.name;
-        let (replies, first, is_slow, local, read_now) = timeout(HELLO_TIMEOUT, greeted)
-            .await
-            .map_err(|_| KvError::unavailable(format!("{name} does not answer")))?
-            .map_err(|status| {
-                KvError::from_status(&status)
-                    .unwrap_or_else(|| KvError::unavailable(format!("{name}: {}", describe(&status))))
-            })?;
         let (hello, rest) = split_hello(name, first)?;
         let slots = match usize::try_from(hello.operations) {
             Ok(slots) if slots > 0 => slots,

@@ -32,7 +32,7 @@ use crate::listen::Connection;
 use crate::members;
 use links::{Links, Route};
 
-pub use connector::{Connect, Encryption, channel_over};
+pub use connector::{Connect, Encryption, again_if_unsent, channel_over};
 
 /// A connection that answers no ping for this long counts as broken. Without pings, a stream would
 /// stay silent forever after a partition.

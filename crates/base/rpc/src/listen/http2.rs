@@ -101,6 +101,7 @@ fn call(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::task::{Context, Poll};
     use std::time::Duration;
 
@@ -112,10 +113,12 @@ mod tests {
     use tokio::time::Instant;
     use tonic::Code;
     use tonic::server::NamedService;
+    use tonic::transport::Endpoint;
 
     use super::*;
     use crate::activity::Activity;
     use crate::listen::{Io, Listener, Remote, serve_with};
+    use crate::network::{Connect, again_if_unsent, channel_over};
 
     const ANSWER_AFTER: Duration = Duration::from_secs(3);
 
@@ -187,6 +190,36 @@ mod tests {
         assert_eq!(ask(&mut client, "1M").await.unwrap(), Code::Ok);
         assert!(ask(&mut client, "1M").await.is_err());
         assert!(!server.is_finished());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_an_old_connection_does_not_send_is_repeated_on_a_new_one() {
+        let connect: Connect = Box::new(|_| {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let policy = ConnectionPolicy {
+                max_age: Some(ANSWER_AFTER / 3),
+                activity: None,
+            };
+            let accepted = Accepted::new(far, Remote::default(), None);
+            tokio::spawn(serve(
+                accepted,
+                Routes::new(Slow),
+                policy,
+                CancellationToken::new(),
+            ));
+            std::future::ready(Ok(Box::pin(near) as Io)).boxed()
+        });
+        let channel = channel_over(&Endpoint::from_static("http://node"), connect);
+        let calls = Cell::new(0);
+        let ask = || {
+            calls.set(calls.get() + 1);
+            let request = Request::post("http://node/Slow/Call").body(Body::empty());
+            let answer = channel.clone().oneshot(request.unwrap());
+            answer.map(|answer| answer.map_err(|error| Status::from_error(error.into())))
+        };
+        let later = sleep(ANSWER_AFTER * 2 / 3).then(|()| again_if_unsent(ask));
+        let (open, later) = tokio::join!(ask(), later);
+        assert_eq!((open.is_ok(), later.is_ok(), calls.get()), (true, true, 3));
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use meridian_tls::{ClientTls, NodeTls};
 use tokio::net::TcpStream;
+use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, Service, ServiceExt};
 
@@ -75,6 +76,26 @@ pub type Connect = Box<dyn Fn(Uri) -> BoxFuture<'static, Result<Io, BoxError>> +
 /// generic, because tonic compiles its client again for each type of connector.
 pub fn channel_over(endpoint: &Endpoint, connect: Connect) -> Channel {
     endpoint.connect_with_connector_lazy(Connector(connect))
+}
+
+/// Makes a call, and repeats it once if it was not sent. A channel notices only at its next call
+/// that the server has asked for a new connection, and then fails that call.
+pub async fn again_if_unsent<T, F>(call: impl Fn() -> F) -> Result<T, Status>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    match call().await {
+        Err(status) if is_unsent(&status) => {}
+        answer => return answer,
+    }
+    call().await
+}
+
+fn is_unsent(status: &Status) -> bool {
+    let causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
+    causes
+        .filter_map(|error| error.downcast_ref())
+        .any(hyper::Error::is_canceled)
 }
 
 struct Connector(Connect);

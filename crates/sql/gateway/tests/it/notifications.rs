@@ -264,7 +264,7 @@ async fn staged_notifications_arrive_with_their_commit_and_in_order() {
         options.transactions.buffer_bytes,
         options.transactions.commit_keys,
     ) = (4 << 10, 20);
-    let (server, _engine) = Server::with_engine(options).await;
+    let (server, engine) = Server::with_engine(options).await;
     let mut listener = Session::open(&server.config()).await;
     let sender = server.connect().await;
     let setup = "CREATE TABLE t (n int PRIMARY KEY);
@@ -284,6 +284,8 @@ async fn staged_notifications_arrive_with_their_commit_and_in_order() {
     ] {
         rows(&sender, text).await;
     }
+    // This server runs no jobs, and the listener's COMMIT gives up a read that is slow.
+    engine.follow_notifications().await.unwrap();
     rows(&listener.client, "COMMIT").await;
     for n in 0..=52 {
         assert_eq!(listener.next().await.trim_end_matches('.'), format!("x:{n}"));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 mod user;
 
-use meridian_sql_ir::catalog::FIRST_OID;
+use meridian_sql_ir::catalog::{FIRST_OID, names_objects};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::Location;
 use meridian_sql_types::error::state;
@@ -124,10 +124,11 @@ impl Binder<'_> {
             _ => Expr::cast(expr, Oid::TEXT, true),
         };
         let from = expr.ty.oid;
-        if to.oid.0 >= FIRST_OID && !base(from).is_range() {
-            Ok(Expr::new(Kind::ToEnum(Box::new(as_text(expr))), to))
-        } else if names_objects(to.oid) && base(from).is_text() {
+        let is_read_by_catalog = to.oid.0 >= FIRST_OID && !base(from).is_range();
+        if (is_read_by_catalog || base(from).is_text()) && self.catalog.holds_names(to.oid) {
             self.internal_call("reg_in", vec![as_text(expr), oid_constant(to.oid)], to)
+        } else if is_read_by_catalog {
+            Ok(Expr::new(Kind::ToEnum(Box::new(as_text(expr))), to))
         } else if names_objects(from) && base(to.oid).is_text() {
             let name = self.internal_call("reg_out", vec![expr, oid_constant(from)], Oid::TEXT.into())?;
             Ok(if name.ty == to {
@@ -334,11 +335,8 @@ impl Binder<'_> {
 
     /// Whether a field, or a part of it, has a type such as `regclass`.
     fn holds_names(&self, field: &Field) -> bool {
-        let nested = self.catalog.nested_types([field.ty.oid]).into_iter();
-        let mut attributes = nested.filter_map(|ty| self.catalog.attributes(ty)).flatten();
         let anonymous = field.properties.fields.as_deref().unwrap_or_default();
-        names_objects(field.ty.oid)
-            || attributes.any(|column| names_objects(column.ty.oid))
+        self.catalog.holds_names(field.ty.oid)
             || anonymous
                 .iter()
                 .any(|inner| with_stack(|| self.holds_names(inner)))
@@ -349,10 +347,4 @@ fn or_text(common: Option<Type>) -> Type {
     common
         .filter(|ty| ty.oid != Oid::UNKNOWN)
         .unwrap_or(Oid::TEXT.into())
-}
-
-/// Whether a type is an alias of `oid`, such as `regclass`, or an array of one.
-pub fn names_objects(ty: Oid) -> bool {
-    let base = ty.element().unwrap_or(ty);
-    base.is_oid() && base != Oid::OID
 }

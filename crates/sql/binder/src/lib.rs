@@ -94,10 +94,10 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
 
 pub use access::Checks;
 pub use clause::Clause;
-pub use coerce::names_objects;
 pub use domains::Constraints as DomainConstraints;
 pub use inline::Inliner;
 pub use locks::TableLocks;
+pub use meridian_sql_ir::catalog::names_objects;
 pub use names::Found;
 pub use output::output_name;
 pub use query::has_modifying_cte;

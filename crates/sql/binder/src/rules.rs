@@ -10,9 +10,9 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-use crate::coerce::names_objects;
 use crate::definitions::styles;
 use crate::domains::Constraints;
+use crate::names_objects;
 use crate::{BOOL, Binder, Clause};
 
 impl Binder<'_> {

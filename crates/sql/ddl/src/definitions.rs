@@ -49,15 +49,6 @@ fn has_other_columns(old: &Object, new: &Object) -> bool {
     !ids(old).eq(ids(new))
 }
 
-/// A default of version 1 can read other tables.
-fn may_have_subquery(object: &Object) -> bool {
-    let mut defaults = object
-        .all_columns()
-        .iter()
-        .filter_map(|column| column.default.as_ref());
-    defaults.any(|text| is_legacy_definition(text) && text.contains("SELECT"))
-}
-
 /// The error for a stored definition that no longer binds. `obstacle`: what the user should drop.
 pub(super) fn would_break(kind: &str, name: &str, cause: &SqlError, obstacle: &str) -> SqlError {
     let what = format!("{kind} {name} would no longer work: {}", cause.message);
@@ -168,31 +159,20 @@ impl Rewriter<'_> {
         let before = self.before;
         let all = renamed.iter().chain(reshaped);
         let names: Vec<_> = all.filter_map(|oid| before.object(*oid)).collect();
-        // Any definition can name a type, a routine or a schema.
-        let affects_all = names.iter().copied().any(|object| {
-            matches!(
-                **object,
-                Object::Schema(_)
-                    | Object::Routine(_)
-                    | Object::Enum(_)
-                    | Object::Type(_)
-                    | Object::Collation(_)
-            ) || before.is_used_as_type(object.oid())
-        });
+        // A constant in any definition can have the name of an object, or the fields of a type.
+        let has_renames = !renamed.is_empty();
+        let is_type = |object: &Object| object.as_type().is_some() || before.is_used_as_type(object.oid());
+        let affects_all = has_renames || names.iter().any(|object| is_type(object));
         let mut views = Vec::new();
         let dependents = before.possible_users(names.iter().map(|named| named.oid()));
         for old in &dependents {
             // A cast to the row type of a table has its name.
             let affects_all = affects_all || names.iter().any(|named| may_name_type(old, named));
-            if affects_all || renamed.contains(&old.oid()) || !renamed.is_empty() && may_have_subquery(old) {
-                self.rewrite_expressions(old);
+            if affects_all {
+                self.rewrite_expressions(old, has_renames);
             }
             if let Some(old) = old.any_view()
-                && (affects_all
-                    || old
-                        .uses
-                        .iter()
-                        .any(|used| renamed.contains(used) || reshaped.contains(used)))
+                && (affects_all || old.uses.iter().any(|used| reshaped.contains(used)))
                 && self.view(old.oid).is_some_and(|new| new.query == old.query)
             {
                 views.push(old);
@@ -260,7 +240,7 @@ impl Rewriter<'_> {
     }
 
     /// Rewrites the expressions of a table, or the defaults of a view.
-    fn rewrite_expressions(&mut self, old: &Object) {
+    fn rewrite_expressions(&mut self, old: &Object, has_renames: bool) {
         let Some(current) = self.catalog.object(old.oid()) else {
             return;
         };
@@ -269,7 +249,9 @@ impl Rewriter<'_> {
                 inspector(self.before, self.context, self.search_path).expression_definition(text, table, ty)
             {
                 let renamed = definition.renamed(&self.catalog, &[]);
-                if renamed != definition.stored() || old.name() != current.name() {
+                // An earlier release may have stored a name where an OID is printed now.
+                let may_be_stale = has_renames && !is_legacy_definition(text);
+                if may_be_stale || renamed != definition.stored() || old.name() != current.name() {
                     *text = renamed;
                 }
             }

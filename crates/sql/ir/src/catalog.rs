@@ -88,7 +88,7 @@ pub use table::{PartComment, StorageParameters, Table};
 pub use trigger::{Enabled, Event, Timing, Trigger, TriggerConstraint, TriggerFunction};
 pub use types::FieldPath;
 pub use user_type::{Composite, Domain, DomainCheck, RangeType, TypeDefinition, UserType};
-pub use values::Completion;
+pub use values::{Completion, ReadName, names_objects};
 pub use view::View;
 
 use meridian_sql_types::error::state;

@@ -149,9 +149,13 @@ impl std::fmt::Debug for Relation {
     }
 }
 
-/// Reads the text form of an object identifier type, such as `regclass`, or of an array of one.
+/// Reads the text form of a type such as `regclass`, or of one whose values have such parts.
 /// The arguments are where to look, the text, and the type.
 pub type ReadIdentifier = fn(&Lookup<'_>, &str, Oid) -> SqlResult<Datum>;
+
+/// The name of a built-in function or operator as a value of a type such as `regproc`, unless it is
+/// ambiguous. The last arguments are all schemas that need not be named, its OID, and that type.
+pub type NameBuiltIn = fn(&Catalog, &Context, &[Oid], Oid, Oid) -> Option<String>;
 
 /// Where the names of objects are looked up.
 #[derive(Clone, Copy)]
@@ -172,6 +176,8 @@ pub struct Builtins {
     pub functions: Registry,
     /// Reads literals like `'public.t'::regclass`.
     pub read_identifier: ReadIdentifier,
+    /// Prints literals like `'now'::regproc`. The engine sets it.
+    pub name_built_in: NameBuiltIn,
     /// Calls routines where nothing can wait. The engine sets it.
     pub call_detached: DetachedCall,
     relations: BTreeMap<Oid, BTreeMap<&'static str, &'static Relation>>,
@@ -192,6 +198,7 @@ impl Builtins {
         Self {
             functions,
             read_identifier,
+            name_built_in: |_, _, _, _, _| None,
             call_detached: |_, _, _| Err(SqlError::internal("a routine was called without an engine")),
             relations,
             revised: BTreeMap::new(),

@@ -1,5 +1,6 @@
 //! The text forms of `regclass`, `regtype` and the other object identifier types.
 
+use meridian_sql_functions::quote::identifier_in;
 use meridian_sql_ir::catalog::{Catalog, FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
@@ -10,7 +11,7 @@ use meridian_sql_types::limits;
 use meridian_sql_types::types::array;
 use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::value::Array;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::{oid_at, text_at};
 use crate::members::Member;
@@ -46,8 +47,14 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     finder::<{ Oid::REGOPERATOR.0 }>("to_regoperator"),
 ];
 
-/// Reads a value of an object identifier type, or an array of them.
+/// Reads a value of an object identifier type, of an array of them, or of a user-defined type.
 pub fn read(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Datum> {
+    if ty.0 >= FIRST_OID {
+        let read_name = |text: &str, ty: Oid| read(lookup, text, ty);
+        return lookup
+            .catalog
+            .read_text_with(text, ty.into(), lookup.context, &read_name);
+    }
     if let Some(element) = ty.element() {
         return Ok(Datum::Array(
             array::parse(text, element, true, &|text| read(lookup, text, element))?.into(),
@@ -283,37 +290,72 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
         }
         _ => {
             let member = callables(&env.catalog, ty).find(|member| member.function.id.0 == oid.0)?;
-            let (name, args) = (member.function.name, member.function.args);
             let path = names::with_catalog(search_path(env), &env.context);
-            let schema = quoted(env, env.catalog.schema_name(member.schema(&env.catalog)?));
-            let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);
-            let shown = if is_operator {
-                name.to_owned()
-            } else {
-                quoted(env, name)
-            };
-            let is_bare = matches!(ty, Oid::REGPROC | Oid::REGOPER);
-            let is_rival = |other: &Member| {
-                other.function.name == name
-                    && other.function.id.0 != oid.0
-                    && is_found(other, &env.catalog, &path)
-            };
-            let shown = match is_found(member, &env.catalog, &path)
-                && !(is_bare && callables(&env.catalog, ty).any(is_rival))
-            {
-                true => shown,
-                false => format!("{schema}.{shown}"),
-            };
-            if is_bare {
-                return Some(shown);
-            }
-            let types: Vec<String> = args.iter().map(|ty| names::type_name(env, *ty)).collect();
-            let left = if is_operator && args.len() == 1 {
-                "NONE,"
-            } else {
-                ""
-            };
-            Some(format!("{shown}({left}{})", types.join(",")))
+            member_name(&env.catalog, &env.context, &path, member, ty)
         }
     }
+}
+
+/// See [`NameBuiltIn`](meridian_sql_ir::system::NameBuiltIn).
+pub fn name_built_in(
+    catalog: &Catalog,
+    context: &Context,
+    path: &[Oid],
+    oid: Oid,
+    ty: Oid,
+) -> Option<String> {
+    let member = callables(catalog, ty).find(|member| member.function.id.0 == oid.0)?;
+    let home = qualifier(member, catalog, path)?;
+    let is_ambiguous = has_rival(member, catalog, &[home], ty);
+    member_name(catalog, context, path, member, ty).filter(|_| !is_ambiguous)
+}
+
+/// The schema with which a name finds a built-in function or operator. `pg_catalog` stays right
+/// when an extension goes, so texts that rely on no search path prefer it.
+fn qualifier(member: &Member, catalog: &Catalog, path: &[Oid]) -> Option<Oid> {
+    match member.is_always_there && path.is_empty() {
+        true => Some(PG_CATALOG),
+        false => member.schema(catalog),
+    }
+}
+
+/// Whether its name, as a value of this type, also means another built-in one in these schemas.
+fn has_rival(member: &Member, catalog: &Catalog, schemas: &[Oid], ty: Oid) -> bool {
+    let is_rival = |other: &Member| {
+        other.function.name == member.function.name
+            && other.function.id.0 != member.function.id.0
+            && is_found(other, catalog, schemas)
+    };
+    matches!(ty, Oid::REGPROC | Oid::REGOPER) && callables(catalog, ty).any(is_rival)
+}
+
+fn member_name(
+    catalog: &Catalog,
+    context: &Context,
+    path: &[Oid],
+    member: &Member,
+    ty: Oid,
+) -> Option<String> {
+    let (name, args) = (member.function.name, member.function.args);
+    let schema = identifier_in(catalog.schema_name(qualifier(member, catalog, path)?), context);
+    let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);
+    let shown = if is_operator {
+        name.to_owned()
+    } else {
+        identifier_in(name, context)
+    };
+    let shown = match is_found(member, catalog, path) && !has_rival(member, catalog, path, ty) {
+        true => shown,
+        false => format!("{schema}.{shown}"),
+    };
+    if matches!(ty, Oid::REGPROC | Oid::REGOPER) {
+        return Some(shown);
+    }
+    let types = Vec::from_iter(args.iter().map(|ty| names::type_name_in(catalog, path, *ty)));
+    let left = if is_operator && args.len() == 1 {
+        "NONE,"
+    } else {
+        ""
+    };
+    Some(format!("{shown}({left}{})", types.join(",")))
 }

@@ -66,7 +66,7 @@ use meridian_sql_types::{Context, Oid};
 
 pub use self::access_methods::family_name;
 pub use self::expressions::bound_text;
-pub use self::identifiers::read as read_identifier;
+pub use self::identifiers::{name_built_in, read as read_identifier};
 pub use self::partitions::lasting_partition_condition;
 pub use self::procedures::all as listed_functions;
 pub use self::sequences::{is_identity_of, named_relations};

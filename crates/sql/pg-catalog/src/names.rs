@@ -235,12 +235,17 @@ pub(super) fn relation_name(env: &Env, oid: Oid) -> Option<String> {
 
 /// The same for a type without a typmod.
 pub(super) fn type_name(env: &Env, oid: Oid) -> String {
+    type_name_in(&env.catalog, &search_path(env), oid)
+}
+
+/// The same for any search path.
+pub(super) fn type_name_in(catalog: &Catalog, search_path: &[Oid], oid: Oid) -> String {
     match oid {
         Oid::BPCHAR => "character".to_owned(),
         Oid::BIT => "bit".to_owned(),
         _ if Oid::BIT.array() == Some(oid) => "bit[]".to_owned(),
         _ if Oid::BPCHAR.array() == Some(oid) => "character[]".to_owned(),
-        _ => format_type(&env.catalog, &search_path(env), oid.into()),
+        _ => format_type(catalog, search_path, oid.into()),
     }
 }
 

@@ -27,6 +27,7 @@ fn assemble() -> Builtins {
         &relations(),
         meridian_sql_pg_catalog::read_identifier,
     );
+    builtins.name_built_in = meridian_sql_pg_catalog::name_built_in;
     builtins.call_detached = call_detached;
     builtins.revise(meridian_sql_pg_catalog::version18::relations(&relations()));
     builtins

@@ -97,12 +97,14 @@ impl Deparser<'_> {
             Datum::Array(array) => array.element,
             _ => oid,
         };
-        if !element.is_oid() && self.names.catalog.enum_type(element).is_none() {
+        if !self.names.catalog.holds_names(oid) && self.names.catalog.enum_type(element).is_none() {
             return None;
         }
         self.depend_on_type(oid);
         self.depend_on_value(value, element);
-        Some(self.names.string(&self.names.value_text(value, oid)?))
+        let reshaped = self.reshaped_value(value, oid);
+        let text = self.names.value_text(reshaped.as_ref().unwrap_or(value), oid)?;
+        Some(self.names.string(&text))
     }
 
     fn depend_on_value(&mut self, value: &Datum, ty: Oid) {
@@ -112,9 +114,8 @@ impl Deparser<'_> {
                 .iter()
                 .for_each(|value| self.depend_on_value(value, ty)),
             (Datum::Oid(oid), Oid::REGTYPE) => self.depend_on_type(*oid),
-            (Datum::Oid(oid), Oid::REGCLASS | Oid::REGNAMESPACE | Oid::REGPROC | Oid::REGPROCEDURE) => {
-                self.depend_on(*oid, 0)
-            }
+            (Datum::Oid(_), Oid::OID | Oid::REGROLE | Oid::REGCONFIG | Oid::REGDICTIONARY) => {}
+            (Datum::Oid(oid), ty) if ty.is_oid() => self.depend_on(*oid, 0),
             _ => {}
         }
     }

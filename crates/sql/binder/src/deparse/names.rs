@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use meridian_sql_functions::quote;
-use meridian_sql_ir::catalog::{Catalog, FIRST_OID, PG_CATALOG};
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, PG_CATALOG, names_objects};
+use meridian_sql_ir::privileges::inquiry::role_name;
 use meridian_sql_ir::system::{Builtins, MERIDIAN, MERIDIAN_ALIAS, extension_home, unlisted_schema_name};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::keywords::quote_identifier;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::types::{datetime, numeric, text};
 use meridian_sql_types::value::Array;
@@ -161,12 +163,13 @@ impl<'a> Names<'a> {
         Some(format!("{}.{}", self.quoted(schema), self.quoted(name)))
     }
 
-    /// The text of a value, or `None` if it names an object of a kind that is never renamed.
+    /// The text of a value. `None`: it stays as it was written.
     pub(super) fn value_text(&self, value: &Datum, oid: Oid) -> Option<String> {
         let (value, oid) = match value {
+            // A role gets another OID with another name, so no text could follow it.
+            Datum::Oid(_) if oid == Oid::REGROLE && self.style == Style::Stored => return None,
             Datum::Array(array)
-                if array.element.is_oid() && array.element != Oid::OID
-                    || self.catalog.enum_type(array.element).is_some() =>
+                if names_objects(array.element) || self.catalog.enum_type(array.element).is_some() =>
             {
                 let name = |value: &Datum| match value {
                     Datum::Null => Some(Datum::Null),
@@ -184,7 +187,7 @@ impl<'a> Names<'a> {
                 let mut labels = self.catalog.enum_type(value.oid)?.labels.iter();
                 return Some(labels.find(|(ordinal, _)| *ordinal == value.ordinal)?.1.clone());
             }
-            Datum::Oid(object) if oid != Oid::OID => return self.object_name(*object, oid),
+            Datum::Oid(object) if names_objects(oid) => return Some(self.identifier(*object, oid)),
             value => {
                 let label = |ty: Oid, ordinal: i64| {
                     let mut labels = self
@@ -198,7 +201,11 @@ impl<'a> Names<'a> {
                             .map_or("", |(_, label)| label),
                     )
                 };
-                (value.clone().with_labels(&label), oid)
+                let value = match self.catalog.holds_names(oid) {
+                    true => self.with_identifiers(value, oid),
+                    false => value.clone(),
+                };
+                (value.with_labels(&label), oid)
             }
         };
         Some(match self.style {
@@ -207,16 +214,67 @@ impl<'a> Names<'a> {
         })
     }
 
-    fn object_name(&self, object: Oid, ty: Oid) -> Option<String> {
-        match ty {
-            Oid::REGCLASS if self.style == Style::Stored => Some(object.0.to_string()),
-            Oid::REGCLASS => self.relation(object, &[]),
-            Oid::REGPROC => Some(self.routine(self.catalog.routine(object)?)),
-            Oid::REGPROCEDURE => {
-                let routine = self.catalog.routine(object)?;
-                let types: Vec<String> = routine.inputs().map(|input| self.type_name(input.ty)).collect();
-                Some(format!("{}({})", self.routine(routine), types.join(",")))
+    /// A value of a user-defined type, with texts for the parts that name objects. They are stored
+    /// as OIDs, like those in rows: no rename concerns these, and older nodes read nothing else.
+    fn with_identifiers(&self, value: &Datum, ty: Oid) -> Datum {
+        let part = |value: &Datum, ty: Oid| with_stack(|| self.with_identifiers(value, ty));
+        let ty = self.catalog.base_type(ty.into()).oid;
+        match value {
+            Datum::Oid(object) if names_objects(ty) => Datum::text(match self.style {
+                Style::Stored => object.0.to_string(),
+                Style::Parenthesized | Style::Pretty => self.identifier(*object, ty),
+            }),
+            Datum::Array(array) if self.catalog.holds_names(array.element) => {
+                let values = array.values.iter().map(|value| part(value, array.element));
+                let element = if names_objects(ty) {
+                    Oid::TEXT
+                } else {
+                    array.element
+                };
+                array.with_values(element, values.collect())
             }
+            Datum::Record(record) if let Some(attributes) = self.catalog.attributes(ty) => {
+                let fields = record.iter().zip(attributes);
+                let values = fields.map(|(value, column)| part(value, column.ty.oid));
+                Datum::Record(record.with_values(values.collect()))
+            }
+            Datum::Range(range) if let Some(subtype) = self.catalog.subtype(ty) => {
+                let mut range = range.clone();
+                for bound in Arc::make_mut(&mut range).values_mut() {
+                    *bound = part(bound, subtype);
+                }
+                Datum::Range(range)
+            }
+            value => value.clone(),
+        }
+    }
+
+    /// The text of a value of a type such as `regclass`: a name if there is one, or else the OID.
+    fn identifier(&self, object: Oid, ty: Oid) -> String {
+        let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);
+        let name = match object {
+            Oid(0) => (self.style != Style::Stored && !is_operator).then(|| "-".to_owned()),
+            _ => self.object_name(object, ty),
+        };
+        name.unwrap_or_else(|| object.0.to_string())
+    }
+
+    fn object_name(&self, object: Oid, ty: Oid) -> Option<String> {
+        let is_stored = self.style == Style::Stored;
+        match ty {
+            // The OIDs of these may differ in another release.
+            Oid::REGPROC | Oid::REGPROCEDURE | Oid::REGOPER | Oid::REGOPERATOR if object.0 < FIRST_OID => {
+                let implicit = Some(PG_CATALOG).filter(|_| !is_stored);
+                let path = Vec::from_iter(implicit.into_iter().chain(self.search_path.iter().copied()));
+                (self.builtins.name_built_in)(self.catalog, self.context, &path, object, ty)
+            }
+            // Unlike a name, an OID cannot become ambiguous by a later overload.
+            Oid::REGCLASS | Oid::REGPROC | Oid::REGOPER | Oid::REGOPERATOR if is_stored => None,
+            Oid::REGCLASS => self.relation(object, &[]),
+            Oid::REGPROC | Oid::REGPROCEDURE | Oid::REGOPER | Oid::REGOPERATOR => {
+                self.routine_identifier(object, ty)
+            }
+            Oid::REGROLE => role_name(self.context, self.catalog, object).map(|name| self.quoted(name)),
             Oid::REGTYPE => self
                 .catalog
                 .type_descriptor(object)
@@ -230,14 +288,36 @@ impl<'a> Names<'a> {
                     format!("{}.unaccent", self.quoted(self.catalog.schema_name(oid)))
                 }))
             }
-            Oid::REGCOLLATION => Some(self.collation(self.catalog.user_collation(object)?.rules)),
+            Oid::REGCOLLATION => Some(self.collation(self.catalog.collation(object)?)),
             Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::name_of(object, ty),
-            Oid::REGNAMESPACE => self
-                .catalog
-                .object(object)
-                .map(|schema| self.quoted(schema.name())),
+            Oid::REGNAMESPACE => Some(self.quoted(&self.catalog.object(object)?.as_schema()?.name)),
             _ => None,
         }
+    }
+
+    /// The same for a user's routine or operator.
+    fn routine_identifier(&self, object: Oid, ty: Oid) -> Option<String> {
+        let routine = self.catalog.routine(object)?;
+        let mut types = Vec::from_iter(routine.inputs().map(|input| self.type_name(input.ty)));
+        let name = match ty {
+            Oid::REGOPER | Oid::REGOPERATOR => {
+                routine.as_operator()?;
+                if types.len() == 1 {
+                    types.insert(0, "NONE".to_owned());
+                }
+                let applied = self.operator(routine);
+                let qualified = applied
+                    .strip_prefix("OPERATOR(")
+                    .and_then(|rest| rest.strip_suffix(')'));
+                qualified.unwrap_or(&applied).to_owned()
+            }
+            _ if routine.notation.is_none() => self.routine(routine),
+            _ => return None,
+        };
+        Some(match ty {
+            Oid::REGPROC | Oid::REGOPER => name,
+            _ => format!("{name}({})", types.join(",")),
+        })
     }
 
     /// A constant with this text, or NULL. It names its type unless it would get that one anyway.

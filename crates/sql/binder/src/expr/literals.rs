@@ -11,7 +11,6 @@ use meridian_sql_types::types::{cast, xml};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::coerce::names_objects;
 
 /// The longest `character(n)` to which a literal is padded while it is bound.
 const MAX_EAGER_PADDING: i32 = 256;
@@ -75,20 +74,21 @@ impl Binder<'_> {
 
     /// Reads a value from its text form.
     pub fn literal(&self, text: &str, to: Type) -> SqlResult<Datum> {
-        if names_objects(to.oid) {
+        // A stored definition means the same whatever `xmloption` says.
+        if to.oid == Oid::XML && self.is_stored() {
+            return xml::parse(text, xml::Form::Content);
+        }
+        let read_name = |text: &str, ty: Oid| {
             let lookup = Lookup {
                 catalog: self.catalog,
                 context: self.context,
                 search_path: &self.search_path,
                 checks_usage: self.checks_names(),
             };
-            return (self.builtins.read_identifier)(&lookup, text, to.oid);
-        }
-        // A stored definition means the same whatever `xmloption` says.
-        if to.oid == Oid::XML && self.is_stored() {
-            return xml::parse(text, xml::Form::Content);
-        }
-        self.catalog.read_text(text, to, &self.input_context())
+            (self.builtins.read_identifier)(&lookup, text, ty)
+        };
+        self.catalog
+            .read_text_with(text, to, &self.input_context(), &read_name)
     }
 
     pub(super) fn parameter(&mut self, number: u32) -> SqlResult<Expr> {

@@ -45,6 +45,7 @@ mod migrations;
 mod newest_privileges;
 mod nodes;
 mod notifications;
+mod object_identifiers;
 mod online;
 mod ordered_sequences;
 mod orphans;

@@ -83,7 +83,8 @@ impl Catalog {
     /// Reads a value from its text form.
     pub fn read_text(&self, text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
         if ty.oid.0 >= FIRST_OID {
-            return self.read_own_text(text, ty, context);
+            let read_number = |text: &str, ty: Oid| text::parse(text, ty.into(), context);
+            return self.read_own_text(text, ty, context, &read_number);
         }
         if ty.oid == Oid::ACLITEM {
             let entry = Granted::parse(text).or_else(|| Granted::parse(&format!("{text}/{}", context.user)));

@@ -13,7 +13,48 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::{Catalog, Column, FIRST_OID};
 
+/// Reads the text form of a type that [names objects](names_objects).
+pub type ReadName<'a> = &'a dyn Fn(&str, Oid) -> SqlResult<Datum>;
+
+/// Whether a type is an alias of `oid`, such as `regclass`, or an array of one.
+pub fn names_objects(ty: Oid) -> bool {
+    let base = ty.element().unwrap_or(ty);
+    base.is_oid() && base != Oid::OID
+}
+
 impl Catalog {
+    /// Whether a type, or any part of its values, [names objects](names_objects).
+    pub fn holds_names(&self, ty: Oid) -> bool {
+        let has_such_part = |ty: Oid| {
+            let fields = self.attributes(ty).into_iter().flatten();
+            let others = self
+                .subtype(ty)
+                .into_iter()
+                .chain([self.base_type(ty.into()).oid]);
+            fields
+                .map(|column| column.ty.oid)
+                .chain(others)
+                .any(names_objects)
+        };
+        names_objects(ty) || self.nested_types([ty]).into_iter().any(has_such_part)
+    }
+
+    /// Like [`Self::read_text`], which takes only numbers where a value names an object. Here
+    /// `read_name` gets each such part with its type.
+    pub fn read_text_with(
+        &self,
+        text: &str,
+        ty: Type,
+        context: &Context,
+        read_name: ReadName<'_>,
+    ) -> SqlResult<Datum> {
+        match ty.oid {
+            oid if oid.0 >= FIRST_OID => self.read_own_text(text, ty, context, read_name),
+            oid if names_objects(oid) => read_name(text, oid),
+            _ => self.read_text(text, ty, context),
+        }
+    }
+
     /// A record without values, whose copies have the names and types of a composite type.
     pub fn empty_record(&self, ty: Oid) -> Option<Record> {
         let attributes: Vec<&Column> = self.attributes(ty)?.collect();
@@ -28,9 +69,16 @@ impl Catalog {
     }
 
     /// Reads the text form of a user-defined type.
-    pub(super) fn read_own_text(&self, text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
-        let read =
-            |text: &str, ty: Type| interrupt::catch(|| with_stack(|| self.read_text(text, ty, context)));
+    pub(super) fn read_own_text(
+        &self,
+        text: &str,
+        ty: Type,
+        context: &Context,
+        read_name: ReadName<'_>,
+    ) -> SqlResult<Datum> {
+        let read = |text: &str, ty: Type| {
+            interrupt::catch(|| with_stack(|| self.read_text_with(text, ty, context, read_name)))
+        };
         if let Some(base) = Some(self.base_type(ty)).filter(|base| base.oid != ty.oid) {
             read(text, base)
         } else if let Some(element) = self.element_type(ty.oid) {

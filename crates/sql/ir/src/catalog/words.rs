@@ -6,7 +6,7 @@
 //! | a printed text reaches | as | term |
 //! |---|---|---|
 //! | any object | `schema.name`, also in a constant such as a `regtype` | [`Term::Qualified`] |
-//! | a relation | its OID in a `regclass` constant | [`Term::Word`] |
+//! | a relation, routine or operator | its OID in a constant | [`Term::Word`] |
 //! | a routine or a type | `name(` | [`Term::Word`] |
 //! | any object | an element of an array constant, in any form | [`Term::Word`] |
 //! | a schema | a `regnamespace` constant | none: its type has a carrier |
@@ -42,7 +42,7 @@ pub(super) fn mentions_in(object: &Object, text: &str) -> Vec<Term> {
     let called = around('(')
         .filter(|(before, _)| !is_qualified(before))
         .map(|(before, _)| last_name(before));
-    // An array with a built-in function or an unused OID is stored as it was written.
+    // Up to 0.1.47, an array with a built-in function or an unused OID was stored as written.
     let arrays = text.split_once('{').and_then(|(_, rest)| rest.rsplit_once('}'));
     let bare = called.chain(arrays.map(|(within, _)| within)).flat_map(words);
     qualified.chain(numbers.chain(bare).map(word)).collect()

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use meridian_sql_binder::{Binder, Clause, Variables, names_objects};
+use meridian_sql_binder::{Binder, Clause, Variables};
 use meridian_sql_ddl::{self as ddl, NestedQuery};
 use meridian_sql_executor::{ExecutionContext, Measures, Rows, produce};
-use meridian_sql_ir::catalog::{Catalog, Routine, View};
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Routine, View};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::system::Lookup;
@@ -21,6 +21,7 @@ use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
+use super::client::search_path_of;
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::routines::{Captured, sql};
 use super::statement::{Command, Outcome};
@@ -72,16 +73,7 @@ impl Frame {
     /// Reads the text form of a value, which may name an object.
     pub(super) fn read_text(&self, text: &str, ty: Type) -> SqlResult<Datum> {
         let env = &self.env;
-        if !names_objects(ty.oid) {
-            return env.catalog.read_text(text, ty, &env.context);
-        }
-        let lookup = Lookup {
-            catalog: &env.catalog,
-            context: &env.context,
-            search_path: &self.search_path,
-            checks_usage: true,
-        };
-        (crate::builtins().read_identifier)(&lookup, text, ty.oid)
+        read_text(text, ty, &env.catalog, &env.context, &self.search_path)
     }
 
     /// The frame of a statement inside this one, which inherits everything.
@@ -363,14 +355,41 @@ pub(super) fn parameter_values(
     values: impl IntoIterator<Item = Datum>,
     prepared: &Prepared,
     catalog: &Catalog,
-    context: &Context,
+    context: &Arc<Context>,
 ) -> SqlResult<Arc<[Datum]>> {
     // Collecting results would hide the length, and cost a second allocation.
     let mut all: Arc<[Datum]> = values.into_iter().collect();
     for (value, ty) in Arc::make_mut(&mut all).iter_mut().zip(prepared.parameters.iter()) {
-        *value = catalog.parameter(std::mem::take(value), *ty, context)?;
+        *value = match std::mem::take(value) {
+            Datum::Text(text) if ty.0 >= FIRST_OID && catalog.holds_names(*ty) => read_text(
+                &text,
+                (*ty).into(),
+                catalog,
+                context,
+                &search_path_of(context, catalog),
+            )?,
+            value => catalog.parameter(value, *ty, context)?,
+        };
     }
     Ok(all)
+}
+
+/// Reads the text form of a value, in which the user may name objects.
+fn read_text(
+    text: &str,
+    ty: Type,
+    catalog: &Catalog,
+    context: &Arc<Context>,
+    search_path: &[Oid],
+) -> SqlResult<Datum> {
+    let lookup = Lookup {
+        catalog,
+        context,
+        search_path,
+        checks_usage: true,
+    };
+    let read_name = |text: &str, ty: Oid| (crate::builtins().read_identifier)(&lookup, text, ty);
+    catalog.read_text_with(text, ty, context, &read_name)
 }
 
 fn plannable(statement: Option<&ast::Statement>) -> SqlResult<Plannable<'_>> {

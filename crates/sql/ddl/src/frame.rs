@@ -22,6 +22,9 @@ pub trait Frame: Sync {
     /// The schemas for unqualified names.
     fn search_path(&self) -> &[Oid];
 
+    /// The latest committed catalog that this node has read of the database with this number.
+    fn known_catalog(&self, database: u32) -> Option<Arc<Catalog>>;
+
     /// A binder that knows the parameters and variables of the statement.
     fn binder<'a>(&'a self, text: &'a str) -> Binder<'a>;
 

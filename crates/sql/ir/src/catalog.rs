@@ -68,8 +68,8 @@ pub use jobs::{Job, JobState};
 pub use key_form::{Collated, KeyForm};
 pub use load::{
     Loaded, decode_descriptor, encode_descriptor, is_current, is_sufficient, load, load_from, next_version,
-    read_objects, store, take_index_id, take_numbers, temporary_version_record, touch_at, touch_for,
-    version_record,
+    read_naming, read_objects, store, take_index_id, take_numbers, temporary_version_record, touch_at,
+    touch_for, version_record,
 };
 pub use materialized::Materialized;
 pub use merge::{

@@ -1,11 +1,12 @@
 //! What the monitor needs of the engine of a database.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
-use meridian_sql_ir::catalog::{Database, Table};
+use meridian_sql_ir::catalog::{Catalog, Database, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::tally::DatabaseTally;
 use meridian_sql_types::{Oid, SqlResult};
@@ -29,6 +30,9 @@ pub struct RowEstimate {
 
 /// The statistics of one database on this node.
 pub trait DatabaseStatistics: Send + Sync {
+    /// The latest committed catalog that this node has read.
+    fn known_catalog(&self) -> Arc<Catalog>;
+
     /// What the sessions of this node have done with the database.
     fn tally(&self) -> &DatabaseTally;
 

@@ -194,7 +194,7 @@ impl Monitor {
     }
 
     /// That of the node on which a statement runs.
-    pub(crate) fn of(run: &ExecutionContext) -> SqlResult<&Self> {
+    pub fn of(run: &ExecutionContext) -> SqlResult<&Self> {
         let monitor: Option<&Self> = run.session.monitor.downcast_ref();
         monitor.ok_or_else(|| SqlError::internal("a statement without a monitor"))
     }

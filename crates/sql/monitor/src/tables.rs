@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
+use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::Scope;
 use meridian_sql_types::tally::{DatabaseCounts, RelationTotals};
@@ -31,6 +32,12 @@ impl Databases {
         let mut all = self.0.lock();
         all.retain(|(_, known)| known.strong_count() > 0);
         all.push((database, statistics));
+    }
+
+    /// See [`DatabaseStatistics::known_catalog`]. `None`: the database is not open here.
+    pub fn known_catalog(&self, number: u32) -> Option<Arc<Catalog>> {
+        let (_, statistics) = self.find(Some(Database::oid_of(number))).pop()?;
+        Some(statistics.known_catalog())
     }
 
     /// Those of one database, or of all. A database that was opened again can be there twice.

@@ -26,7 +26,7 @@ impl Ddl<'_> {
         if names.is_empty() {
             return Ok(());
         }
-        let databases = self.all_databases().await?;
+        let databases = self.all_databases(names).await?;
         let subscriptions = self.all_subscriptions().await?;
         // The changes of this database are merged at the commit, which must look for new uses.
         self.touch().await?;
@@ -150,11 +150,11 @@ impl Ddl<'_> {
             self.change(oid, |object| object.rename_role(old, new));
         }
         let (run, current) = (self.run, self.catalog.database.number);
-        for (mut database, objects) in self.all_databases().await? {
+        for (mut database, objects) in self.all_databases(&[old.to_owned()]).await? {
             let (mut has_changed, number) = (database.names(old), database.number);
             let mut names = RoleNames::for_update(&*run.txn, current, number).await?;
             names.rename(&*run.txn, old, new).await?;
-            for mut object in objects.into_iter().filter(|object| object.names(old)) {
+            for mut object in objects {
                 object.rename_role(old, new);
                 let key = keys::across(current, number, &keys::descriptor(object.oid()));
                 run.txn.put(key, catalog::encode_descriptor(&object)?).await?;
@@ -197,9 +197,9 @@ impl Ddl<'_> {
         load_range(txn, (start, end)).await
     }
 
-    /// All databases, and the objects of those other than the current one. The commit fails if
-    /// others change one of them meanwhile.
-    async fn all_databases(&self) -> SqlResult<Vec<(Database, Vec<Object>)>> {
+    /// All databases, and for those other than the current one, the objects that name these roles.
+    /// The commit fails if others change one of them meanwhile.
+    async fn all_databases(&self, roles: &[String]) -> SqlResult<Vec<(Database, Vec<Object>)>> {
         let (txn, current) = (&*self.run.txn, self.catalog.database.number);
         txn.check_at_commit(keys::next_database()).await?;
         let mut all = Vec::new();
@@ -209,7 +209,8 @@ impl Ddl<'_> {
                 .await?;
             let mut objects = Vec::new();
             if number != current {
-                objects = catalog::read_objects(txn, current, number).await?;
+                let known = self.frame.known_catalog(number);
+                objects = catalog::read_naming(txn, (current, number), known, roles).await?;
             }
             all.push((database, objects));
         }

@@ -355,3 +355,52 @@ async fn a_database_is_dropped_while_a_large_commit_is_being_folded() {
         ["meridian"]
     );
 }
+
+/// A descriptor that cannot be decoded fails every statement that reads it.
+#[tokio::test]
+async fn dropping_a_role_reads_no_unrelated_descriptor_of_another_database() {
+    let [server] = Server::relayed().await;
+    let first = server.connect().await;
+    rows(&first, "CREATE DATABASE shop").await;
+    rows(&first, "CREATE ROLE early; CREATE ROLE late; CREATE ROLE idle").await;
+    let shop = server.try_connect("shop").await.unwrap();
+    let tables = "CREATE TABLE t (a int); GRANT SELECT ON t TO early; CREATE TABLE unrelated (a int)";
+    rows(&shop, tables).await;
+    let number = async |text: &str| rows(&shop, text).await[0].parse::<u32>().unwrap();
+    let database = number("SELECT oid::int8 - 16384 FROM pg_database WHERE datname = 'shop'").await;
+    let unrelated = number("SELECT 'unrelated'::regclass::oid").await;
+    let key = keys::outer(database, &keys::descriptor(meridian_sql::Oid(unrelated)));
+    overwrite(&server.store(), &Key(key), b"damaged").await;
+    let refused = error(&first, "DROP ROLE early").await;
+    assert_eq!(refused.detail(), Some("1 object in database shop"));
+    rows(&first, "DROP ROLE idle").await;
+    rows(
+        &first,
+        "BEGIN ISOLATION LEVEL READ COMMITTED; DROP ROLE late; COMMIT",
+    )
+    .await;
+    rows(&first, "ALTER ROLE early RENAME TO renamed").await;
+}
+
+#[tokio::test]
+async fn dropping_a_role_finds_the_uses_that_its_node_has_not_read_yet() {
+    let [here, there] = Server::relayed().await;
+    let first = here.connect().await;
+    rows(&first, "CREATE DATABASE shop").await;
+    rows(&first, "CREATE ROLE ann").await;
+    rows(&here.try_connect("shop").await.unwrap(), "CREATE TABLE t (a int)").await;
+    let shop = there.try_connect("shop").await.unwrap();
+    for (change, detail) in [
+        ("GRANT SELECT ON t TO ann", "1 object in database shop"),
+        (
+            "CREATE VIEW v AS TABLE t; ALTER VIEW v OWNER TO ann",
+            "2 objects in database shop",
+        ),
+        ("DROP VIEW v", "1 object in database shop"),
+    ] {
+        rows(&shop, change).await;
+        assert_eq!(error(&first, "DROP ROLE ann").await.detail(), Some(detail));
+    }
+    rows(&shop, "REVOKE ALL ON t FROM ann").await;
+    rows(&first, "DROP ROLE ann").await;
+}

@@ -145,6 +145,13 @@ async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
                 .filter(|oid| followed.object(*oid).map(Arc::as_ptr) != last.object(*oid).map(Arc::as_ptr));
             assert_eq!(followed.differences(last), BTreeSet::from_iter(differing));
             let txn = store.begin(Begin::only_reading()).await.unwrap();
+            let roles = ["user0".to_owned(), "user1".to_owned()];
+            let naming = async |known| catalog::read_naming(&*txn, (0, 0), known, &roles).await.unwrap();
+            assert_eq!(
+                naming(Some(base.clone())).await,
+                naming(None).await,
+                "seed {seed}, step {step}"
+            );
             let record = txn
                 .get(vec![keys::catalog_version()], false)
                 .await

@@ -19,7 +19,7 @@ use crate::store::Transaction;
 /// The size of the ring, in versions.
 const SLOTS: u64 = 1_024;
 /// The most objects in a record, and that a reader fetches one by one.
-const MAX_OBJECTS: usize = 1_024;
+pub(super) const MAX_OBJECTS: usize = 1_024;
 /// The first byte of a record. A reader takes one with another format for missing.
 const FORMAT: u8 = 1;
 
@@ -35,12 +35,21 @@ pub async fn log_changes(txn: &dyn Transaction, versions: Range<u64>, oids: &BTr
     txn.put(key(versions.start), encode(versions, oids)).await
 }
 
-/// The descriptors that were written between two versions, if that is known.
-pub(super) async fn read(txn: &dyn Transaction, versions: Range<u64>) -> SqlResult<Option<BTreeSet<Oid>>> {
-    if versions.is_empty() || versions.end - versions.start > SLOTS {
-        return Ok(None);
-    }
-    let records = txn.get(versions.clone().map(key).collect(), false).await?;
+/// The descriptors that were written between two versions, if that is known. `locate`: how the
+/// transaction names a key of the catalog's database.
+pub(super) async fn read(
+    txn: &dyn Transaction,
+    versions: Range<u64>,
+    locate: impl Fn(Bytes) -> Bytes,
+) -> SqlResult<Option<BTreeSet<Oid>>> {
+    let records = match versions.end.checked_sub(versions.start) {
+        Some(0) => Vec::new(),
+        Some(1..=SLOTS) => {
+            let slots = Vec::from_iter(versions.clone().map(key).map(locate));
+            txn.get(slots, false).await?
+        }
+        _ => return Ok(None),
+    };
     Ok(link(versions, &records))
 }
 

@@ -1,5 +1,6 @@
 //! Reads the catalog, and stores changes of it.
 
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -9,8 +10,9 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::limits::MAX_VALUE_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 
+use super::owned::Owned;
 use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, change_log, keys};
-use crate::store::{Scan, Transaction, read_range};
+use crate::store::{Scan, Transaction, read_key, read_range};
 
 /// The format of everything that the engine stores: descriptors, keys and rows. It stands behind
 /// the version of the catalog. Code for older formats must stay.
@@ -70,38 +72,75 @@ pub async fn load_from(txn: &dyn Transaction, known: &Loaded, likely: &Loaded) -
 /// Gives a committed catalog the descriptors of the snapshot, which has this version.
 async fn update(txn: &dyn Transaction, catalog: &mut Catalog, version: u64) -> SqlResult<()> {
     let own = catalog.database.number;
-    match read_changed(txn, catalog.version..version).await {
-        Ok(Some(changed)) => catalog.apply(changed),
-        Err(error) if error.code != state::PROGRAM_LIMIT_EXCEEDED => return Err(error),
-        // A scan has pages, so it also reads what is too large for one answer.
-        Ok(None) | Err(_) => catalog.apply_all(read_objects(txn, own, own).await?),
+    match read_changed(txn, (own, own), catalog.version..version, BTreeSet::new()).await? {
+        Some(changed) => catalog.apply(changed),
+        None => catalog.apply_all(read_objects(txn, own, own).await?),
     }
     catalog.version = version;
     Ok(())
 }
 
-/// The descriptors that were written or deleted between two versions, if the change log has all.
+/// The descriptors of the database `of` that were written or deleted between two versions, and
+/// those of `oids`, in a transaction of `from`. `None`: only a scan of all can tell.
 async fn read_changed(
     txn: &dyn Transaction,
+    (from, of): (u32, u32),
     versions: Range<u64>,
+    mut oids: BTreeSet<Oid>,
 ) -> SqlResult<Option<Vec<(Oid, Option<Object>)>>> {
     // An unread catalog lacks even the built-in schemas.
-    if versions.start == 0 {
+    if versions.start == 0 || oids.len() > change_log::MAX_OBJECTS {
         return Ok(None);
     }
-    let Some(oids) = change_log::read(txn, versions).await? else {
-        return Ok(None);
-    };
-    let mut changed = Vec::new();
-    if !oids.is_empty() {
-        let values = txn
-            .get(oids.iter().copied().map(keys::descriptor).collect(), false)
-            .await?;
-        for (oid, value) in oids.into_iter().zip(values) {
-            changed.push((oid, value.as_deref().map(decode_descriptor).transpose()?));
+    let locate = move |key: Bytes| keys::across(from, of, &key);
+    let reading = async move {
+        let Some(logged) = change_log::read(txn, versions, locate).await? else {
+            return Ok(None);
+        };
+        oids.extend(logged);
+        let mut changed = Vec::new();
+        if !oids.is_empty() {
+            let wanted = Vec::from_iter(oids.iter().copied().map(keys::descriptor).map(locate));
+            let values = txn.get(wanted, false).await?;
+            for (oid, value) in oids.into_iter().zip(values) {
+                changed.push((oid, value.as_deref().map(decode_descriptor).transpose()?));
+            }
         }
+        SqlResult::Ok(Some(changed))
+    };
+    match reading.await {
+        // A scan has pages, so it also reads what is too large for one answer.
+        Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => Ok(None),
+        result => result,
     }
-    Ok(Some(changed))
+}
+
+/// The stored descriptors of the database `of` that name one of these roles, in a transaction of
+/// the database `from`. A committed catalog of `of`, however old, spares reading the others.
+pub async fn read_naming(
+    txn: &dyn Transaction,
+    (from, of): (u32, u32),
+    known: Option<Loaded>,
+    roles: &[String],
+) -> SqlResult<Vec<Object>> {
+    let key = keys::across(from, of, &keys::catalog_version());
+    let mut changed = None;
+    if let Some(known) = known
+        && let Some(record) = read_key(txn, key, false).await?
+    {
+        let mut naming = BTreeSet::new();
+        for role in roles {
+            naming.extend(known.objects_naming(role).map(Object::oid));
+        }
+        let versions = known.version..catalog_version(&record)?;
+        changed = read_changed(txn, (from, of), versions, naming).await?;
+    }
+    let mut objects = match changed {
+        Some(changed) => changed.into_iter().filter_map(|(_, object)| object).collect(),
+        None => read_objects(txn, from, of).await?,
+    };
+    objects.retain(|object| roles.iter().any(|role| object.names(role)));
+    Ok(objects)
 }
 
 /// All stored descriptors of the database `of`, in a transaction of the database `from`.

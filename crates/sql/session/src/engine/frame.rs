@@ -21,6 +21,7 @@ use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
+use super::Monitor;
 use super::client::search_path_of;
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::routines::{Captured, sql};
@@ -293,6 +294,10 @@ impl ddl::Frame for Frame {
 
     fn search_path(&self) -> &[Oid] {
         &self.search_path
+    }
+
+    fn known_catalog(&self, database: u32) -> Option<Arc<Catalog>> {
+        Monitor::of(&self.run).ok()?.databases.known_catalog(database)
     }
 
     fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {

@@ -20,9 +20,9 @@ use meridian_sql_transaction::logged;
 use meridian_sql_types::roles::{Record, Roles};
 use meridian_sql_types::{Context, SqlResult};
 
-use super::Engine;
 use super::client::EngineSession;
 use super::transaction::TransactionState;
+use super::{Engine, Monitor};
 
 /// The committed values of a record that a transaction has written.
 struct Versions {
@@ -50,13 +50,20 @@ pub(super) fn is_shared_record(key: &Bytes, context: &Context) -> bool {
 }
 
 /// How many databases, subscriptions and objects outside the `current` database name a role.
-pub(super) async fn count_uses(txn: &dyn Transaction, current: u32, role: &str) -> SqlResult<usize> {
+pub(super) async fn count_uses(
+    node: &Monitor,
+    txn: &dyn Transaction,
+    current: u32,
+    role: &str,
+) -> SqlResult<usize> {
     let subscriptions: Vec<Subscription> = load_range(txn, keys::subscriptions(None)).await?;
     let mut count = subscriptions.iter().filter(|found| found.owner == role).count();
     for database in Database::listed(txn, current).await? {
         count += usize::from(database.names(role));
         if database.number != current {
-            let objects = catalog::read_objects(txn, current, database.number).await?;
+            let known = node.databases.known_catalog(database.number);
+            let objects =
+                catalog::read_naming(txn, (current, database.number), known, &[role.to_owned()]).await?;
             count += objects.iter().filter(|object| is_use(object, role)).count();
         }
     }
@@ -113,10 +120,10 @@ impl TransactionState {
 
     /// Whether nothing names the roles that it removes. The merge of the catalog has made sure of
     /// that for the objects of its own database.
-    async fn can_remove(&self, roles: &[String]) -> SqlResult<bool> {
+    async fn can_remove(&self, node: &Monitor, roles: &[String]) -> SqlResult<bool> {
         let (txn, current) = (&*self.txn, self.catalog.database.number);
         for role in roles {
-            if count_uses(txn, current, role).await? > 0 {
+            if count_uses(node, txn, current, role).await? > 0 {
                 return Ok(false);
             }
         }
@@ -320,7 +327,9 @@ impl Engine {
         let committed = open.workspace.committed();
         let applied = applied_removals(&committed).await?;
         // Its own removals count as applied, which presumes that all earlier ones are.
-        if !removed.is_empty() && (applied < theirs.last_removal() || !open.can_remove(&removed).await?) {
+        if !removed.is_empty()
+            && (applied < theirs.last_removal() || !open.can_remove(&self.monitor, &removed).await?)
+        {
             return Ok(false);
         }
         let time = ours.last_removal().max(applied.saturating_add(1));

@@ -187,7 +187,7 @@ impl TransactionState {
         let now = engine.store.begin(begin).await?;
         let latest = engine.load_catalog(&*now, &self.before).await;
         let seen = self.workspace.committed();
-        let has_outdated_role = change.roles.are_outdated(&seen, &*now).await;
+        let has_outdated_role = change.roles.are_outdated(&engine.monitor, &seen, &*now).await;
         now.rollback().await;
         let latest = latest?;
         let is_outdated = match latest.version == self.before.version {

@@ -16,6 +16,7 @@ use meridian_sql_types::roles::Record;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
+use crate::engine::Monitor;
 use crate::engine::shared_records::{count_uses, is_shared_record};
 use crate::engine::transaction::TransactionState;
 
@@ -102,6 +103,7 @@ impl<'a> RoleLocks<'a> {
     /// than its snapshot `seen`. Fails if a needed role has gone between the two.
     pub(super) async fn are_outdated(
         &self,
+        node: &Monitor,
         seen: &dyn Transaction,
         now: &dyn Transaction,
     ) -> SqlResult<bool> {
@@ -111,7 +113,7 @@ impl<'a> RoleLocks<'a> {
         let current = self.env.catalog.database.number;
         for (role, mode) in &self.changed {
             if *mode == LockMode::ForUpdate
-                && count_uses(now, current, role).await? > count_uses(seen, current, role).await?
+                && count_uses(node, now, current, role).await? > count_uses(node, seen, current, role).await?
             {
                 return Ok(true);
             }

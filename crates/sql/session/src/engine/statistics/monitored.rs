@@ -1,10 +1,11 @@
 //! Shows the statistics of a database to the monitor.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
-use meridian_sql_ir::catalog::{Database, Table};
+use meridian_sql_ir::catalog::{Catalog, Database, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_monitor::database::{Commit, DatabaseStatistics, Range, RowEstimate};
 use meridian_sql_types::tally::DatabaseTally;
@@ -14,6 +15,10 @@ use super::Statistics;
 use super::sizes::{committed_size, size};
 
 impl DatabaseStatistics for Statistics {
+    fn known_catalog(&self) -> Arc<Catalog> {
+        self.catalog.lock().clone()
+    }
+
     fn tally(&self) -> &DatabaseTally {
         &self.tally
     }

@@ -296,6 +296,35 @@ async fn statements_about_one_object_visit_no_others_on_any_node() {
     assert!(growing.is_empty(), "{growing:#?}");
 }
 
+const ABOUT_PUBLIC: &str = "
+    CREATE TYPE public.mood AS ENUM ('ok'); CREATE EXTENSION hstore SCHEMA public
+    CREATE VIEW shown AS SELECT 'ok'::mood, akeys('a=>1'), 'public'::regnamespace::text AS place
+    ALTER EXTENSION hstore SET SCHEMA far
+    ALTER SCHEMA public RENAME TO common
+    TABLE shown
+    DROP SCHEMA common CASCADE
+    CREATE TABLE shown (a int)";
+
+#[tokio::test]
+async fn a_change_of_the_schema_public_visits_only_what_uses_it() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut counts = [Vec::new(), Vec::new()];
+    for (tables, counts) in [3, 12].into_iter().zip(&mut counts) {
+        cluster.clear().await;
+        let session = &mut node(&cluster);
+        run(session, "CREATE SCHEMA far; SET search_path = far, public").await;
+        for number in 0..tables {
+            run(session, &LOOKALIKES.replace('#', &number.to_string())).await;
+        }
+        for text in lines(ABOUT_PUBLIC) {
+            counts.push((text, visits(session, text).await));
+        }
+    }
+    let [few, many] = counts;
+    let growing = Vec::from_iter(few.iter().zip(&many).filter(|(few, many)| many.1 > few.1));
+    assert!(growing.is_empty(), "{growing:#?}");
+}
+
 const BESIDE_FOREIGN_KEYS: &str = "
     ALTER TABLE hub ADD c int DEFAULT 1 CHECK (c > 0)
     CREATE INDEX i ON hub (c)

@@ -13,7 +13,7 @@ use super::operators_and_casts::Notation;
 use super::owned::Owned;
 use super::terms::{Group, Term};
 use super::words::{qualified, qualifier, word, words};
-use super::{Catalog, FIRST_OID, Index, Object, Table, UserType};
+use super::{Catalog, FIRST_OID, Index, Object, PUBLIC, Table, UserType};
 
 impl Catalog {
     /// These objects and at least all that directly depend on a part of one, in the order of OIDs.
@@ -111,9 +111,9 @@ impl Catalog {
     }
 
     /// Words of which a definition has one if it names this object or a part of it. `None`: it
-    /// needs no word, as for a cast between built-in types or for a built-in schema.
+    /// needs no word, as for a cast between built-in types or for a system schema.
     fn mentions(&self, object: &Object) -> Option<Vec<Term>> {
-        if object.oid().0 < FIRST_OID {
+        if object.oid().0 < FIRST_OID && object.oid() != PUBLIC {
             return None;
         }
         let indexes = object.as_table().into_iter().flat_map(|table| &table.indexes);

@@ -49,6 +49,27 @@ async fn send(session: &mut EngineSession, text: &str) -> SqlResult<Vec<String>>
     Ok(rows)
 }
 
+/// Describes each statement before it runs it, as most drivers do.
+async fn describe_and_send(session: &mut EngineSession, text: &str) -> SqlResult<Vec<String>> {
+    let mut rows = Vec::new();
+    for statement in session.parse(text)? {
+        let prepared = session.prepare(&statement, &[]).await;
+        session.sync().await?;
+        let result = execute(session, prepared?).await;
+        session.sync().await?;
+        rows.extend(result?);
+    }
+    Ok(rows)
+}
+
+/// Sends a text in one of the two ways.
+async fn send_as(is_described: bool, session: &mut EngineSession, text: &str) -> SqlResult<Vec<String>> {
+    match is_described {
+        true => Box::pin(describe_and_send(session, text)).await,
+        false => Box::pin(send(session, text)).await,
+    }
+}
+
 async fn prepare(session: &mut EngineSession, text: &str) -> Arc<Prepared> {
     let statement = session.parse(text).unwrap().remove(0);
     let prepared = session.prepare(&statement, &[]).await.unwrap();
@@ -95,22 +116,22 @@ const TEMPORARY: &str = "
 
 #[tokio::test]
 async fn a_temporary_table_costs_another_node_no_request_from_cluster_version_23() {
-    for (version, is_free) in [(22, false), (23, true)] {
+    for (version, is_described, is_free) in [(22, false, false), (23, false, true), (23, true, true)] {
         let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         cluster.relay.set_version(version);
         let (mut here, mut there) = two_nodes(&cluster).await;
         for text in lines(ORDINARY) {
             let mut usual = 0;
             for _ in 0..4 {
-                usual = requests(&cluster, send(&mut here, text)).await;
+                usual = requests(&cluster, send_as(is_described, &mut here, text)).await;
             }
             for change in lines(TEMPORARY) {
                 run(&mut there, change).await;
-                let sent = requests(&cluster, send(&mut here, text)).await;
+                let sent = requests(&cluster, send_as(is_described, &mut here, text)).await;
                 assert_eq!(
                     sent <= usual,
                     is_free,
-                    "{version}, {change}: {text}: {sent}, {usual}"
+                    "{version}, {is_described}, {change}: {text}: {sent}, {usual}"
                 );
             }
         }
@@ -166,10 +187,10 @@ async fn a_statement_that_can_tell_sees_the_temporary_tables_of_its_snapshot() {
     for form in blocks.iter().map(String::as_str).chain(["#"]) {
         for observer in lines(OBSERVERS) {
             let text = form.replace('#', observer);
-            for (change, exists) in [("CREATE TEMP TABLE x (a int)", true), ("DROP TABLE x", false)].repeat(2)
-            {
+            let changes = [("CREATE TEMP TABLE x (a int)", true), ("DROP TABLE x", false)];
+            for (round, (change, exists)) in changes.repeat(3).into_iter().enumerate() {
                 run(&mut there, change).await;
-                let rows = send(&mut here, &text).await.unwrap();
+                let rows = send_as(round >= 4, &mut here, &text).await.unwrap();
                 assert_eq!(rows, [format!("[Bool({exists})]")], "{text}");
             }
         }
@@ -186,6 +207,27 @@ async fn a_constant_does_not_find_a_temporary_table_that_is_gone() {
     send(&mut here, &text).await.unwrap();
     run(&mut there, "DISCARD TEMP").await;
     assert_eq!(send(&mut here, &text).await.unwrap_err().code, "3F000");
+}
+
+#[tokio::test]
+async fn a_description_knows_the_temporary_objects_that_it_names() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut here, mut there) = two_nodes(&cluster).await;
+    let name = run(&mut there, "SELECT pg_my_temp_schema()::regnamespace::text").await;
+    let schema = name[0].split('"').nth(1).unwrap();
+    let statement = here
+        .parse(&format!("SELECT '{schema}.x'::regclass::oid"))
+        .unwrap()
+        .remove(0);
+    for (change, code) in [
+        ("CREATE TEMP TABLE x (a int)", None),
+        ("DROP TABLE x", Some("42P01")),
+    ] {
+        run(&mut there, change).await;
+        let described = here.prepare(&statement, &[]).await;
+        here.sync().await.unwrap();
+        assert_eq!(described.err().map(|error| error.code), code, "{change}");
+    }
 }
 
 #[tokio::test]

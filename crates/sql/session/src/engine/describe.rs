@@ -16,6 +16,7 @@ use super::explain;
 use super::frame::bind_argument;
 use super::plans::Plannable;
 use super::removers::note_relations;
+use super::transaction::no_transaction;
 use crate::syntax;
 
 impl EngineSession {
@@ -94,10 +95,16 @@ impl EngineSession {
         self.follow_roles().await?;
         self.block.has_snapshot = true;
         self.before_statement(statement).await?;
-        let catalog = self.transaction().await?.catalog.clone();
-        let search_path = self.search_path(&catalog);
-        let prepared = infer(prepared, tree, &catalog, &self.context, &search_path, uses)?;
-        self.transaction().await?.note_prepared(uses);
+        if self.open.is_none() {
+            Box::pin(self.begin_transaction(Vec::new())).await?;
+        }
+        if self.lags() && !self.may_describe_lagging(&prepared) {
+            Box::pin(self.catch_up()).await?;
+        }
+        let open = self.open.as_ref().ok_or_else(no_transaction)?;
+        let search_path = self.search_path(&open.catalog);
+        let prepared = infer(prepared, tree, &open.catalog, &self.context, &search_path, uses)?;
+        open.note_prepared(uses);
         Ok(prepared)
     }
 }

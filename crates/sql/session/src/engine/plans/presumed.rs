@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::Basis;
+use meridian_sql_ir::catalog::{Basis, Catalog};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_optimizer::PlanCacheMode;
 use meridian_sql_parser::ast::{self, Dml, Literal};
@@ -135,12 +135,7 @@ impl PlanCache {
                 Lookup::Missing => {}
             }
         }
-        // The audit log must not hear of a refusal by a catalog that may be outdated.
-        let context = Context {
-            directory: SharedDirectory::default(),
-            ..Context::clone(&env.context)
-        };
-        let env = &Env::new(Arc::new(context), env.catalog.clone());
+        let env = &unaudited(&env.context, &env.catalog);
         let (own, basis) = Basis::of_call(&env.catalog, || bind(statement, dml, given, env));
         let (prepared, own) = own?;
         if let Some((key, normalized, literals)) = repeated {
@@ -168,6 +163,32 @@ impl PlanCache {
             env,
         ))
     }
+}
+
+/// The audit log must not hear of a refusal by a catalog that may be outdated.
+fn unaudited(context: &Context, catalog: &Arc<Catalog>) -> Env {
+    let context = Context {
+        directory: SharedDirectory::default(),
+        ..context.clone()
+    };
+    Env::new(Arc::new(context), catalog.clone())
+}
+
+/// Binds a statement on trial. See [`Validity::ignores_temporary_objects`].
+fn binds_without_temporary_objects(prepared: &Prepared, context: &Context, catalog: &Arc<Catalog>) -> bool {
+    let Some(ast::Statement::Dml(dml)) = syntax::tree(&prepared.statement) else {
+        return false;
+    };
+    let (env, objects) = (unaudited(context, catalog), &context.objects);
+    let notices = objects.take_notices();
+    let (bound, basis) = Basis::of_call(catalog, || {
+        bind(&prepared.statement, dml, &prepared.parameters, &env)
+    });
+    // The binding that follows repeats its notices and its error.
+    objects.take_notices();
+    notices.into_iter().for_each(|notice| objects.notify(notice));
+    let validity = Validity::new(basis, context);
+    bound.is_ok_and(|(_, bound)| validity.ignores_temporary_objects(&bound.properties, catalog, context))
 }
 
 /// Binds a statement for both its description and its plan.
@@ -223,14 +244,24 @@ impl EngineSession {
         }
     }
 
-    /// Whether a statement is bound already, and may run while its transaction
-    /// [lags](crate::engine::lagging).
+    /// Whether a statement may be described while its transaction [lags](crate::engine::lagging).
+    pub(in crate::engine) fn may_describe_lagging(&self, prepared: &Prepared) -> bool {
+        let open = self.open.as_ref();
+        open.is_some_and(|open| binds_without_temporary_objects(prepared, &self.context, &open.catalog))
+    }
+
+    /// Whether it may run then.
     pub(in crate::engine) fn ignores_temporary_objects(&self, prepared: &Arc<Prepared>) -> bool {
         let Some(open) = &self.open else { return false };
         let (catalog, context) = (&open.catalog, &*self.context);
+        // A field of a composite parameter may name any object.
+        if prepared.parameters.iter().any(|ty| catalog.holds_names(*ty)) {
+            return false;
+        }
         let Some(presumed) = self.plans.presumed.as_ref().filter(|it| it.is_of(prepared)) else {
             let ignores = |plan: &StatementPlan| plan.ignores_temporary_objects(catalog, context);
-            return self.cached_plan(prepared, catalog, ignores).is_some();
+            return self.cached_plan(prepared, catalog, ignores).is_some()
+                || binds_without_temporary_objects(prepared, context, catalog);
         };
         let bound = match &presumed.source {
             Source::Own(bound) => bound.as_deref(),

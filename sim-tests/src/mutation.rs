@@ -249,6 +249,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::AdvisoryHandover => "SQL: the holder of an advisory lock misses the work of the last one",
         Rule::GiveWay => "SQL: a statement keeps the locks that it has taken too soon",
         Rule::RetakenLocks => "SQL: a statement that has given way goes on without its locks",
+        Rule::OlderCatalog => "SQL: a temporary table hides the schema changes before it",
         Rule::LeaseChallenge => "SQL: the liveness lease of a dead node rests for ever",
         Rule::SlotClaim => "SQL: a session takes a replication slot that another one has claimed",
         Rule::LostColumn => "SQL: a writer commits values of a column that was dropped",

@@ -243,6 +243,7 @@ impl Mutation {
             Self::Rule(Rule::GiveWay | Rule::RetakenLocks) => {
                 ("SQL clients that give way, no faults", sql::offering)
             }
+            Self::Rule(Rule::OlderCatalog) => ("SQL clients with temporary tables, no faults", sql::posting),
             Self::Rule(Rule::LeaseChallenge) => ("idle SQL clients, nodes that crash", sql::lodging),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {

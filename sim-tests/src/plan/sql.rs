@@ -47,6 +47,8 @@ pub struct SqlClients {
     pub splits: TableSplits,
     /// Whether two further sessions make a statement give way.
     pub has_offers: bool,
+    /// Whether two further sessions watch schema changes between temporary tables.
+    pub has_temporary_tables: bool,
 }
 
 impl SqlClients {
@@ -69,6 +71,7 @@ impl SqlClients {
             change_every: Some(Duration::from_millis(*pick(rng, &[100, 400, 1_500]))),
             splits: TableSplits::Never,
             has_offers: false,
+            has_temporary_tables: false,
         }
     }
 
@@ -117,6 +120,7 @@ impl SqlClients {
             change_every: Some(Duration::from_millis(50)),
             splits: TableSplits::Never,
             has_offers: false,
+            has_temporary_tables: false,
         }
     }
 
@@ -153,6 +157,8 @@ impl Plan {
                 Feature::Slots if may_lose_slots => Feature::SessionLocks,
                 feature => feature,
             });
+            // Not drawn at random, so that the seeds of CI have one.
+            sql.has_temporary_tables = self.seed % 9 == 3;
         }
     }
 

@@ -257,6 +257,14 @@ pub(super) fn offering(plan: &mut Plan) {
     racing(plan, clients);
 }
 
+pub(super) fn posting(plan: &mut Plan) {
+    let clients = SqlClients {
+        has_temporary_tables: true,
+        ..SqlClients::waiting(&[Work::Names])
+    };
+    racing(plan, clients);
+}
+
 /// A node must live for six seconds before its lease rests.
 pub(super) fn lodging(plan: &mut Plan) {
     revoking(plan);

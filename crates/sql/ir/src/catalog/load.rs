@@ -31,7 +31,15 @@ pub fn is_current(known: &Catalog, record: Option<impl AsRef<[u8]>>) -> bool {
 /// Whether it is that one, or differs from it only by a few changes of temporary objects.
 pub fn is_sufficient(known: &Catalog, record: Option<impl AsRef<[u8]>>) -> bool {
     let alike = record.and_then(|record| alike_versions(record.as_ref()).ok());
-    alike.is_some_and(|alike| alike.contains(&known.version) && alike.end() - known.version <= MAX_LAG)
+    alike.is_some_and(|alike| {
+        let (first, last) = alike.into_inner();
+        let first = if is_broken(Rule::OlderCatalog) && first < last {
+            1
+        } else {
+            first
+        };
+        (first..=last).contains(&known.version) && last - known.version <= MAX_LAG
+    })
 }
 
 /// The catalog in the transaction's snapshot. Reads only its version if `known` is still the

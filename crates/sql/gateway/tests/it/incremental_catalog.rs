@@ -145,6 +145,13 @@ async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
                 .filter(|oid| followed.object(*oid).map(Arc::as_ptr) != last.object(*oid).map(Arc::as_ptr));
             assert_eq!(followed.differences(last), BTreeSet::from_iter(differing));
             let txn = store.begin(Begin::only_reading()).await.unwrap();
+            let roles = ["user0".to_owned(), "user1".to_owned()];
+            let naming = async |known| catalog::read_naming(&*txn, (0, 0), known, &roles).await.unwrap();
+            assert_eq!(
+                naming(Some(base.clone())).await,
+                naming(None).await,
+                "seed {seed}, step {step}"
+            );
             let record = txn
                 .get(vec![keys::catalog_version()], false)
                 .await
@@ -286,6 +293,35 @@ async fn statements_about_one_object_visit_no_others_on_any_node() {
             .zip(&many)
             .filter(|(few, many)| many.1 > few.1 || many.2 > few.2),
     );
+    assert!(growing.is_empty(), "{growing:#?}");
+}
+
+const ABOUT_PUBLIC: &str = "
+    CREATE TYPE public.mood AS ENUM ('ok'); CREATE EXTENSION hstore SCHEMA public
+    CREATE VIEW shown AS SELECT 'ok'::mood, akeys('a=>1'), 'public'::regnamespace::text AS place
+    ALTER EXTENSION hstore SET SCHEMA far
+    ALTER SCHEMA public RENAME TO common
+    TABLE shown
+    DROP SCHEMA common CASCADE
+    CREATE TABLE shown (a int)";
+
+#[tokio::test]
+async fn a_change_of_the_schema_public_visits_only_what_uses_it() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut counts = [Vec::new(), Vec::new()];
+    for (tables, counts) in [3, 12].into_iter().zip(&mut counts) {
+        cluster.clear().await;
+        let session = &mut node(&cluster);
+        run(session, "CREATE SCHEMA far; SET search_path = far, public").await;
+        for number in 0..tables {
+            run(session, &LOOKALIKES.replace('#', &number.to_string())).await;
+        }
+        for text in lines(ABOUT_PUBLIC) {
+            counts.push((text, visits(session, text).await));
+        }
+    }
+    let [few, many] = counts;
+    let growing = Vec::from_iter(few.iter().zip(&many).filter(|(few, many)| many.1 > few.1));
     assert!(growing.is_empty(), "{growing:#?}");
 }
 

@@ -158,7 +158,7 @@ impl Plan {
                 feature => feature,
             });
             // Not drawn at random, so that the seeds of CI have one.
-            sql.has_temporary_tables = self.seed % 9 == 3;
+            sql.has_temporary_tables = self.seed % 18 == 3;
         }
     }
 

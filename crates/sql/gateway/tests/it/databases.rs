@@ -404,3 +404,18 @@ async fn dropping_a_role_finds_the_uses_that_its_node_has_not_read_yet() {
     rows(&shop, "REVOKE ALL ON t FROM ann").await;
     rows(&first, "DROP ROLE ann").await;
 }
+
+#[tokio::test]
+async fn dropping_a_role_finds_what_its_transaction_has_renamed_in_another_database() {
+    let [server] = Server::relayed().await;
+    let first = server.connect().await;
+    rows(&first, "CREATE DATABASE shop").await;
+    rows(&first, "CREATE ROLE ann").await;
+    let shop = server.try_connect("shop").await.unwrap();
+    rows(&shop, "CREATE TABLE t (a int); GRANT SELECT ON t TO ann").await;
+    rows(&first, "BEGIN; ALTER ROLE ann RENAME TO bea").await;
+    // This commit takes the version that the rename has given to the catalog of `shop`.
+    rows(&shop, "CREATE TABLE unrelated (a int)").await;
+    let refused = error(&first, "DROP ROLE bea").await;
+    assert_eq!(refused.detail(), Some("1 object in database shop"));
+}

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Clause, Variables};
 use meridian_sql_ddl::{self as ddl, NestedQuery};
 use meridian_sql_executor::{ExecutionContext, Measures, Rows, produce};
-use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Routine, View};
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Routine, Survey, View};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::system::Lookup;
@@ -297,7 +297,14 @@ impl ddl::Frame for Frame {
     }
 
     fn known_catalog(&self, database: u32) -> Option<Arc<Catalog>> {
-        Monitor::of(&self.run).ok()?.databases.known_catalog(database)
+        let known = Monitor::of(&self.run).ok()?.databases.known_catalog(database)?;
+        // A change of the database's record and the rename of a role raise its version. Another
+        // commit may take the same number, so that neither `known` nor the change log fits it.
+        let is_rename = |survey: &Survey| matches!(survey, Survey::RenamedRole(_));
+        let consulted = self.run.transaction.consulted.lock();
+        let may_have_own_version =
+            consulted.contains_key(&known.database.key()) || self.env.catalog.surveys.iter().any(is_rename);
+        (!may_have_own_version).then_some(known)
     }
 
     fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {

@@ -264,7 +264,7 @@ impl<'a> Names<'a> {
         match ty {
             // The OIDs of these may differ in another release.
             Oid::REGPROC | Oid::REGPROCEDURE | Oid::REGOPER | Oid::REGOPERATOR if object.0 < FIRST_OID => {
-                let implicit = Some(PG_CATALOG).filter(|_| !is_stored);
+                let implicit = (!is_stored).then_some(PG_CATALOG);
                 let path = Vec::from_iter(implicit.into_iter().chain(self.search_path.iter().copied()));
                 (self.builtins.name_built_in)(self.catalog, self.context, &path, object, ty)
             }

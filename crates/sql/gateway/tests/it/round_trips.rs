@@ -379,25 +379,32 @@ async fn a_row_that_begins_to_refer_to_deleted_ones_stops_their_deletion() {
     }
 }
 
+/// Unlike a plain statement, a routine needs the current catalog, with all temporary tables.
+const DELETING_BLOCK: &str = "DO $$ BEGIN DELETE FROM t WHERE id = 1; END $$";
+
 #[tokio::test]
-async fn another_node_reads_a_temporary_table_once_and_only_if_it_lasts() {
+async fn another_node_reads_a_temporary_table_only_for_a_routine_and_only_if_it_lasts() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (Database::on(&cluster), Database::on(&cluster));
     there
         .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE old (a int)")
         .await;
-    let statement = "DELETE FROM t WHERE id = 1";
-    here.run(statement).await;
-    let usual = here.run(statement).await;
-    for (change, further_reads) in [
-        ("CREATE TEMP TABLE x (a int) ON COMMIT DROP", 0),
-        ("BEGIN; CREATE TEMP TABLE x (a int); DROP TABLE x; COMMIT", 0),
-        ("CREATE TEMP TABLE x (a int)", 3),
-        ("DROP TABLE x", 3),
+    let (plain, routine) = ("DELETE FROM t WHERE id = 1", DELETING_BLOCK);
+    here.run(routine).await;
+    here.run(plain).await;
+    let usual = (here.run(plain).await, here.run(routine).await);
+    for (change, lasts) in [
+        ("CREATE TEMP TABLE x (a int) ON COMMIT DROP", false),
+        ("BEGIN; CREATE TEMP TABLE x (a int); DROP TABLE x; COMMIT", false),
+        ("CREATE TEMP TABLE x (a int)", true),
+        ("DROP TABLE x", true),
     ] {
         there.run(change).await;
-        assert_eq!(here.run(statement).await.0, usual.0 + further_reads, "{change}");
-        assert_eq!(here.run(statement).await, usual, "{change}");
+        assert_eq!(here.run(plain).await, usual.0, "{change}");
+        let further_reads = here.run(routine).await.0 - usual.1.0;
+        assert_eq!(further_reads > 0, lasts, "{change}");
+        assert!(further_reads <= 3, "{change}: {further_reads}");
+        assert_eq!(here.run(routine).await, usual.1, "{change}");
     }
 }
 
@@ -408,7 +415,7 @@ async fn another_node_reads_as_much_after_many_changes_in_one_commit_as_after_on
     there
         .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE x (a int)")
         .await;
-    let statement = "DELETE FROM t WHERE id = 1";
+    let statement = DELETING_BLOCK;
     here.run(statement).await;
     there.run("TRUNCATE x").await;
     let after_one = here.run(statement).await;

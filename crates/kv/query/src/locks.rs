@@ -90,7 +90,7 @@ impl Processor {
         if !self.has_locks() {
             return Ok(response(Status::Unsupported));
         }
-        self.env.network.activity().note();
+        self.note_request();
         if request.seeks_deadlock
             && is_wait(request.action())
             && let Some(cycle) = Box::pin(self.leave_deadlock(request, deadline)).await

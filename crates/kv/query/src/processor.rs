@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::Extensions;
 use meridian_access::Rights;
+use meridian_rpc::activity::Activity;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::handle::TxnHandle;
 use meridian_rpc::owner::Owners;
@@ -72,6 +73,8 @@ pub(crate) struct Processor {
     pub(crate) recent_waits: RecentWaits,
     pub(crate) map_age: MapAge,
     pub(crate) reapers: Wakers,
+    /// Notes only requests. The activity of the process also notes faults, such as a late probe.
+    pub(crate) requests: Activity,
     pub(crate) sessions: Arc<Semaphore>,
     pub(crate) feed: Arc<Feed>,
     pub(crate) disks: Disks,
@@ -125,6 +128,7 @@ impl Processor {
             recent_waits: RecentWaits::default(),
             map_age: MapAge::default(),
             reapers: Wakers::default(),
+            requests: Activity::default(),
             sessions: Arc::new(Semaphore::new(config.max_sessions)),
             figures: Figures::default(),
             retry,
@@ -142,10 +146,16 @@ impl Processor {
         meridian_rpc::members::follow(self.owners.map_changes(), replace).await
     }
 
+    /// Keeps the process active, and lets the reapers review their queues.
+    pub(crate) fn note_request(&self) {
+        self.requests.note();
+        self.env.network.activity().note();
+    }
+
     /// Admission control: refuses an operation if too many are in progress, before any work is done
     /// for it.
     pub(crate) fn admit(&self) -> KvResult<OwnedSemaphorePermit> {
-        self.env.network.activity().note();
+        self.note_request();
         self.operations.clone().try_acquire_owned().map_err(|_| {
             self.figures.refused.fetch_add(1, Ordering::Relaxed);
             let what = format!(
@@ -257,7 +267,7 @@ impl Processor {
         purpose: IdPurpose,
         client: &Client,
     ) -> KvResult<(TxnId, Options, Timestamp)> {
-        self.env.network.activity().note();
+        self.note_request();
         let now = self.env.clock.now().latest;
         let mut options = Options::new(request, &self.config, now)?;
         options.has_wider_limits = self.has_wider_limits();

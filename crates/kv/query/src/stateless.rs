@@ -139,7 +139,7 @@ impl Processor {
     /// The present (R1), unless the node drains or distrusts its clock.
     fn start_now(&self) -> Option<Timestamp> {
         self.check_ready().ok()?;
-        self.env.network.activity().note();
+        self.note_request();
         let start = present(self);
         // Only the trace checker needs an id.
         if tracing::event_enabled!(target: events::TARGET, tracing::Level::TRACE) {

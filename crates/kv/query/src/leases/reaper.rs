@@ -10,7 +10,7 @@
 //! ```
 //! While idle, it reads only what storage has closed anyway, so an unused range stays unused. Only
 //! a rare review reads the present, because closed timestamps stand still after a restart. It is
-//! not repeated while the process is quiescent, since no client is there to miss it.
+//! not repeated while there are no requests, since no client is there to miss it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -179,7 +179,7 @@ impl Reaper<'_> {
     async fn wait_for_entries(&self, queue: Queue, mut first_due: Option<Timestamp>, mut review: Instant) {
         let processor = self.processor;
         let all = queue.between(Timestamp::ZERO, Timestamp::MAX);
-        let mut has_reviewed = false;
+        let mut needs_review = true;
         let mut read_at = Timestamp::ZERO;
         while !self.is_near(queue, first_due) {
             tokio::select! {
@@ -190,7 +190,9 @@ impl Reaper<'_> {
             if processor.owners.map().cluster_version < VERSION || processor.check_ready().is_err() {
                 continue;
             }
-            let is_review = Instant::now() >= review && !(has_reviewed && self.activity().is_quiescent());
+            // Asked in every round, because a request counts from when it is noticed.
+            let has_clients = !processor.requests.is_quiescent();
+            let is_review = Instant::now() >= review && (has_clients || needs_review);
             let (from, at) = if is_review {
                 (Timestamp::ZERO, self.latest())
             } else {
@@ -208,12 +210,15 @@ impl Reaper<'_> {
                     first_due = first_due.into_iter().chain(due).min();
                     read_at = at;
                     if is_review {
-                        has_reviewed = true;
+                        needs_review = false;
                         review = Instant::now() + REVIEWS.1;
                     }
                 }
                 // Storage keeps too little of the past, so only the present shows the entries.
-                Err(KvError::SnapshotTooOld { .. }) => review = Instant::now(),
+                Err(KvError::SnapshotTooOld { .. }) => {
+                    needs_review = true;
+                    review = Instant::now();
+                }
                 Err(error) => tracing::debug!(?queue, %error, "the reaper cannot read its queue"),
             }
         }

@@ -16,6 +16,7 @@ mod programs;
 mod range_changes;
 mod ranges;
 mod reads;
+mod reaper;
 mod refreshes;
 mod scans;
 mod session_client;

@@ -150,6 +150,10 @@ pub struct Core {
     pub has_shortcut: bool,
     /// The number of answered reads by node.
     pub answered: BTreeMap<&'static str, usize>,
+    /// The number of answered scans.
+    pub scans: usize,
+    /// Scans of older snapshots are refused.
+    pub horizon: Timestamp,
 }
 
 #[derive(Clone)]
@@ -516,6 +520,13 @@ impl FakeStorage {
             }
         }
         let mut core = world.core();
+        if let Some(storage_read::Read::Scan(_)) = read.read {
+            let min_start = core.horizon;
+            if read.at < min_start.0 {
+                return refuse(KvError::SnapshotTooOld { min_start });
+            }
+            core.scans += 1;
+        }
         *core.answered.entry(name).or_default() += 1;
         // Nothing commits at or below the snapshot any more (R5).
         let closed = core
@@ -651,5 +662,7 @@ pub fn new_core() -> Core {
         page_rows: 3,
         has_shortcut: false,
         answered: BTreeMap::new(),
+        scans: 0,
+        horizon: Timestamp::ZERO,
     }
 }

@@ -7,7 +7,7 @@ use tokio_postgres::Client;
 
 use crate::nodes::answer;
 use crate::peers::Pair;
-use crate::server::rows;
+use crate::server::{error, rows};
 
 const DENIED: &str = "error 42501";
 
@@ -141,6 +141,9 @@ async fn a_new_policy_never_runs_the_old_body_of_its_routine() {
     assert_eq!(answer(&ann, "SELECT n FROM t WHERE f()").await, "1");
     let protect = "ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (f())";
     rows(&admin, protect).await;
-    assert_eq!(answer(&ann, "TABLE t").await, "error 40001");
+    let conflict = error(&ann, "TABLE t").await;
+    assert_eq!(conflict.code().code(), "40001");
+    let hint = conflict.hint().unwrap();
+    assert!(hint.ends_with("has failed before its commit."), "{hint}");
     assert_eq!(answer(&ann, "ROLLBACK; TABLE t").await, "");
 }

@@ -217,7 +217,8 @@ impl EngineSession {
     }
 
     /// Names the row of a conflict for the client, whose own retry will queue for it.
-    pub(super) fn give_up(&mut self, error: SqlError, contender: &Contender) -> SqlError {
+    pub(super) fn give_up(&mut self, mut error: SqlError, contender: &Contender) -> SqlError {
+        NoReplay::RetryRefused.explain(&mut error);
         match (&self.open, error.refusal()) {
             (Some(open), Some(refusal)) if *refusal != Refusal::LostLock => {
                 self.last_conflict = contender

@@ -27,6 +27,9 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// The HINT of its error, until the session adds why there was no replay.
+    pub const HINT: &str = "Run the transaction again.";
+
     /// The key of the store that is contended.
     pub fn key(&self) -> Option<&Bytes> {
         match self {
@@ -65,7 +68,7 @@ impl Refusal {
     /// The error for the client, with a more specific message.
     pub fn with_message(self, message: impl Into<String>) -> SqlError {
         SqlError::new(state::SERIALIZATION_FAILURE, message)
-            .hint("Run the transaction again.")
+            .hint(Self::HINT)
             .names(ErrorNames {
                 refusal: Some(self),
                 ..ErrorNames::default()

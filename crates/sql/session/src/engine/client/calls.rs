@@ -46,7 +46,7 @@ impl EngineSession {
     /// Ends a call of the protocol server.
     async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
         // A result may be wrong if some function has dropped the error of an interruption.
-        let result = match (result, interrupt::repeat_failure()) {
+        let mut result = match (result, interrupt::repeat_failure()) {
             (Err(error), Err(cause)) if error.code == cause.code => Err(error),
             (Err(error), Ok(())) if error.code == state::CHECK_VIOLATION => {
                 Err(Box::pin(self.blame_old_partitions(error)).await)
@@ -59,7 +59,8 @@ impl EngineSession {
         }
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
-        if let Err(error) = &result {
+        if let Err(error) = &mut result {
+            NoReplay::BeforeCommit.explain(error);
             self.end_running(Some(error.code));
             // Boxed, so that the futures of calls that succeed stay small.
             Box::pin(self.fail()).await;
@@ -262,6 +263,9 @@ impl Session for EngineSession {
                     Box::pin(self.cancel_building()).await;
                 }
                 result = self.commit().await;
+                if let Err(error) = &mut result {
+                    NoReplay::BeforeCommit.explain(error);
+                }
                 let failure = result.as_ref().err().map(|error| error.code);
                 self.contention.settle(None, &self.context, failure);
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use meridian_sql_executor::SequenceState;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::random::Draws;
 use meridian_sql_types::{Context, SqlError};
@@ -29,6 +30,10 @@ pub(in crate::engine) enum NoReplay {
     /// The replay has ended with this error.
     Failed(Box<SqlError>),
     Exhausted,
+    /// A statement has met the conflict. Only a refused commit leads to a replay.
+    BeforeCommit,
+    /// The commit was refused, and so was a step towards its retry.
+    RetryRefused,
 }
 
 impl NoReplay {
@@ -41,8 +46,21 @@ impl NoReplay {
             Self::DifferentResult => "a result that it has sent would be different now",
             Self::Failed(error) => &format!("its replay has failed: {error}"),
             Self::Exhausted => "it has reached its limit of retries",
+            Self::BeforeCommit => "the transaction has failed before its commit",
+            Self::RetryRefused => "its attempt to retry has been refused too",
         };
-        format!("Run the transaction again. The server could not do so, because {reason}.")
+        format!("{} The server could not do so, because {reason}.", Refusal::HINT)
+    }
+
+    /// Gives this reason to a serialization failure that names none yet. For a lost lock, the
+    /// message is the reason.
+    pub(in crate::engine) fn explain(&self, error: &mut SqlError) {
+        let needs_reason = error
+            .refusal()
+            .is_some_and(|refusal| *refusal != Refusal::LostLock);
+        if needs_reason && error.hint.as_deref() == Some(Refusal::HINT) {
+            error.hint = Some(self.hint());
+        }
     }
 }
 

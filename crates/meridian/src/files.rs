@@ -34,7 +34,9 @@ pub(crate) fn write_as(path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result
     if let Ok(found) = std::fs::metadata(path) {
         // Only root may change a file's owner. Otherwise the new file belongs to the process's
         // user.
-        let _ = fchown(&file, Some(found.uid()), Some(found.gid()));
+        if let Err(error) = fchown(&file, Some(found.uid()), Some(found.gid())) {
+            tracing::debug!(path = %path.display(), %error, "a rewritten file cannot keep its owner");
+        }
         file.set_permissions(found.permissions()).map_err(io_error)?;
     }
     file.write_all(text.as_ref()).map_err(io_error)?;

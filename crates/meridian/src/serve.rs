@@ -209,8 +209,8 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     stop_listening.cancel();
     local.remove(&identity.node);
     if !served.is_finished() {
-        // An error here only means that a connection did not end in time.
-        let _ = served.await;
+        let end = served.await;
+        tracing::debug!(?end, "the listener has stopped");
     }
     // The last change may be this node's decommission, which its next start has to know.
     drop(node);

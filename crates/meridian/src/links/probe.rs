@@ -223,7 +223,10 @@ async fn probe(env: &Env, target: &NodeName, route: &Route) -> Option<(Answer, T
     env.network.identify(request.headers_mut());
     let began = Instant::now();
     let sent = env.clock.now();
-    let response = env.network.transport(target).send(route, request)?.await.ok()?;
+    let response = env.network.transport(target).send(route, request)?.await;
+    let response = response
+        .inspect_err(|error| tracing::debug!(node = %target, ?error, "a probe has failed"))
+        .ok()?;
     let is_from_target = *route == Route::Direct || response.headers().contains_key(RELAYED);
     let answer = Answer::read(response.headers());
     let received = env.clock.now();

@@ -146,7 +146,10 @@ impl Connection {
 
     async fn collect(&mut self, row_limit: usize, is_extended: bool) -> Answer {
         let mut collector = Collector::new(row_limit);
-        let transaction = self.receive(&mut collector, is_extended).await.ok();
+        let received = self.receive(&mut collector, is_extended).await;
+        let transaction = received
+            .inspect_err(|error| tracing::debug!(%error, "a session of the console has ended"))
+            .ok();
         self.is_ready = transaction.is_some();
         if !self.is_ready {
             collector.fail(Note {

@@ -76,6 +76,7 @@ pub struct Counters {
 /// An in-memory cluster. Cheap to clone: all clones are the same cluster.
 #[derive(Clone)]
 pub struct FakeCluster {
+    /// The standard mutex keeps this exported type `UnwindSafe`.
     inner: Arc<Mutex<ClusterState>>,
 }
 

@@ -15,6 +15,7 @@ type Fault = dyn Fn() -> BoxFuture<'static, Result<()>> + Send + Sync;
 /// Files in memory. Clones share them.
 #[derive(Clone, Default)]
 pub struct MemoryObjects {
+    /// The standard mutex, because `files` exports its guard.
     files: Arc<Mutex<Files>>,
     fault: Option<Arc<Fault>>,
 }

@@ -225,7 +225,7 @@ async fn probe(env: &Env, target: &NodeName, route: &Route) -> Option<(Answer, T
     let sent = env.clock.now();
     let response = env.network.transport(target).send(route, request)?.await;
     let response = response
-        .inspect_err(|error| tracing::debug!(node = %target, ?error, "a probe has failed"))
+        .inspect_err(|error| tracing::debug!(node = %target, ?route, ?error, "a probe has failed"))
         .ok()?;
     let is_from_target = *route == Route::Direct || response.headers().contains_key(RELAYED);
     let answer = Answer::read(response.headers());

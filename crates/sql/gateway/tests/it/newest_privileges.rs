@@ -144,6 +144,6 @@ async fn a_new_policy_never_runs_the_old_body_of_its_routine() {
     let conflict = error(&ann, "TABLE t").await;
     assert_eq!(conflict.code().code(), "40001");
     let hint = conflict.hint().unwrap();
-    assert!(hint.ends_with("has failed before its commit."), "{hint}");
+    assert!(hint.ends_with("would be different now."), "{hint}");
     assert_eq!(answer(&ann, "ROLLBACK; TABLE t").await, "");
 }

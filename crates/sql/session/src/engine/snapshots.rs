@@ -267,9 +267,9 @@ impl EngineSession {
             Box::pin(self.spool_portals()).await;
             return Box::pin(self.refresh()).await;
         }
-        if self.advance().await?.is_ok() {
+        let Err(reason) = self.advance().await? else {
             return Ok(true);
-        }
+        };
         // Their rows stay invisible. Only a redone commit can pass their creation.
         let Some(open) = &mut self.open else {
             return Ok(false);
@@ -279,6 +279,11 @@ impl EngineSession {
         for storage in &added {
             open.workspace
                 .set_floor(keys::table_version(*storage), snapshot.unwrap_or_default());
+        }
+        if added.is_empty() && error.is_refusal() {
+            let mut error = error.clone();
+            reason.explain(&mut error);
+            return Err(error);
         }
         Ok(!added.is_empty())
     }

@@ -7,6 +7,7 @@ use futures::SinkExt;
 
 use super::script::{Sessions, by_default, eventually, read_committed};
 use crate::nodes::{answer, code};
+use crate::server::error;
 
 /// Rules out a replay, which would hide what the commit decides.
 const NO_REPLAY: &str = "SAVEPOINT s; ROLLBACK TO s";
@@ -181,6 +182,20 @@ async fn an_old_snapshot_prunes_by_its_own_bounds() {
         a: ROLLBACK TO t; SELECT k FROM p WHERE k = 9 => 9"
     );
     by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_row_for_a_newer_partition_is_told_why_there_was_no_replay() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "{SETUP}
+        c: BEGIN; {NO_REPLAY}; SELECT count(*) FROM p => 2
+        b: {ADD_5}"
+    );
+    sessions.run(&script).await;
+    let conflict = error(sessions.client("c"), "INSERT INTO p VALUES (5, 0)").await;
+    let hint = conflict.hint().unwrap();
+    assert!(hint.contains("tries no replay at this point"), "{hint}");
 }
 
 #[tokio::test]

@@ -60,7 +60,7 @@ impl EngineSession {
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
         if let Err(error) = &mut result {
-            NoReplay::BeforeCommit.explain(error);
+            NoReplay::NotTried.explain(error);
             self.end_running(Some(error.code));
             // Boxed, so that the futures of calls that succeed stay small.
             Box::pin(self.fail()).await;
@@ -264,7 +264,7 @@ impl Session for EngineSession {
                 }
                 result = self.commit().await;
                 if let Err(error) = &mut result {
-                    NoReplay::BeforeCommit.explain(error);
+                    NoReplay::NotTried.explain(error);
                 }
                 let failure = result.as_ref().err().map(|error| error.code);
                 self.contention.settle(None, &self.context, failure);

@@ -30,8 +30,8 @@ pub(in crate::engine) enum NoReplay {
     /// The replay has ended with this error.
     Failed(Box<SqlError>),
     Exhausted,
-    /// A statement has met the conflict. Only a refused commit leads to a replay.
-    BeforeCommit,
+    /// The conflict has come up where no replay is tried, as while a statement reads rows.
+    NotTried,
     /// The commit was refused, and so was a step towards its retry.
     RetryRefused,
 }
@@ -46,7 +46,7 @@ impl NoReplay {
             Self::DifferentResult => "a result that it has sent would be different now",
             Self::Failed(error) => &format!("its replay has failed: {error}"),
             Self::Exhausted => "it has reached its limit of retries",
-            Self::BeforeCommit => "the transaction has failed before its commit",
+            Self::NotTried => "it tries no replay at this point of a transaction",
             Self::RetryRefused => "its attempt to retry has been refused too",
         };
         format!("{} The server could not do so, because {reason}.", Refusal::HINT)

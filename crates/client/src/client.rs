@@ -145,7 +145,7 @@ impl Client {
     ///
     /// # Errors
     /// - The error of `work`, if a retry would not help.
-    /// - The last error, when the deadline has passed or the retry budget is used up.
+    /// - The last error, when the deadline is too near for a retry, or the retry budget is used up.
     /// - [`KvError::OutcomeUnknown`], if the deadline passes before it is known whether the commit
     ///   succeeded. Ask with [`Self::outcome`] before you run the work again.
     pub async fn transact<T, F, W>(&self, work: F) -> Result<T>

@@ -12,7 +12,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// What each error means, and what to do next. [`Client::transact`](crate::Client::transact) and
 /// the calls for single keys do the retries themselves, so they return these errors only when the
-/// deadline has passed or the retry budget is exhausted.
+/// deadline is near or the retry budget is exhausted.
 ///
 /// | error | was it applied? | what to do |
 /// |---|---|---|

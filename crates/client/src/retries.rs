@@ -21,6 +21,9 @@ const MAX_DELAY: Duration = Duration::from_millis(500);
 /// A transaction that loses in so many turns competes with writers that take none. Further turns
 /// would only add to the load, so it gets exponential backoff instead.
 const MAX_TURNS: u32 = 10;
+/// No retry begins in the last twentieth of the time. The deadline would likely pass during its
+/// commit, and the caller would get an unknown outcome instead of a definite error.
+const RESERVED_SHARE: u32 = 20;
 
 /// The state of one run of a transaction that the library retries after a conflict.
 #[derive(Debug, Default)]
@@ -38,6 +41,8 @@ pub(crate) struct Run {
 pub(crate) struct Retries<'a> {
     client: &'a Inner,
     pub deadline: Instant,
+    /// Retries begin before this time.
+    cutoff: Instant,
     backoff: Backoff,
     turns: u32,
     /// What the last run has read, if it ended with a conflict.
@@ -48,9 +53,12 @@ pub(crate) struct Retries<'a> {
 
 impl<'a> Retries<'a> {
     pub fn new(client: &'a Inner, deadline: Option<Duration>) -> Self {
+        let limit = deadline.unwrap_or(client.deadline);
+        let deadline = Instant::now() + limit;
         Self {
             client,
-            deadline: Instant::now() + deadline.unwrap_or(client.deadline),
+            deadline,
+            cutoff: deadline - limit / RESERVED_SHARE,
             backoff: Backoff::full_jitter(FIRST_DELAY, MAX_DELAY),
             turns: 0,
             prefetch: Prefetch::default(),
@@ -82,7 +90,7 @@ impl<'a> Retries<'a> {
                 // Another transaction had locked it.
                 self.lock_ahead.insert(key.clone());
             }
-            if run.has_turn && Instant::now() < self.deadline {
+            if run.has_turn && Instant::now() < self.cutoff {
                 self.turns += 1;
                 tracing::trace!(turn = self.turns, "the transaction runs again in its turn");
                 return Ok(());
@@ -105,7 +113,7 @@ impl<'a> Retries<'a> {
             return Err(());
         }
         let delay = self.client.random.delay(&mut self.backoff, error.retry_after());
-        if Instant::now() + delay >= self.deadline {
+        if Instant::now() + delay >= self.cutoff {
             return Err(());
         }
         if !is_conflict(error) && !self.client.tokens.take() {

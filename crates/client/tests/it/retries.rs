@@ -52,7 +52,7 @@ async fn a_retry_waits_as_long_as_the_server_asks() {
     assert!(began.elapsed() >= delay);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_deadline_ends_retries_with_the_last_error() {
     let cluster = FakeCluster::new();
     let client = cluster.client_with(Client::builder().deadline(Duration::from_millis(200)));
@@ -64,8 +64,22 @@ async fn the_deadline_ends_retries_with_the_last_error() {
     let began = Instant::now();
     let (ran, result) = runs(&client).await;
     assert!(ran > 1);
-    assert!(matches!(result, Err(Error::Kv(KvError::Aborted { .. }))));
-    assert!(began.elapsed() < Duration::from_millis(400));
+    assert!(
+        matches!(result, Err(Error::Kv(KvError::Aborted { .. }))),
+        "{result:?}"
+    );
+    assert!(began.elapsed() < Duration::from_millis(200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_retry_begins_just_before_the_deadline() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client_with(Client::builder().deadline(Duration::from_secs(1)));
+    let busy_for = |ms| KvError::overloaded("commits", Duration::from_millis(ms));
+    cluster.inject([Fault::Refuse(busy_for(900))]);
+    assert_eq!(runs(&client).await, (2, Ok(())));
+    cluster.inject([Fault::Refuse(busy_for(990))]);
+    assert_eq!(runs(&client).await, (1, Err(busy_for(990).into())));
 }
 
 #[tokio::test]

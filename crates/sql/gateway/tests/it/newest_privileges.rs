@@ -132,6 +132,15 @@ async fn a_change_on_top_of_newer_privileges_loses_none() {
 
 #[tokio::test]
 async fn a_new_policy_never_runs_the_old_body_of_its_routine() {
+    refuses_the_old_body_after("").await;
+}
+
+#[tokio::test]
+async fn a_new_table_does_not_hide_why_a_replay_has_failed() {
+    refuses_the_old_body_after("CREATE TABLE unrelated (n int);").await;
+}
+
+async fn refuses_the_old_body_after(other_change: &str) {
     let pair = Pair::open().await;
     let (admin, ann) = sessions(&pair).await;
     let define = "CREATE OR REPLACE FUNCTION f() RETURNS bool RETURN";
@@ -140,7 +149,7 @@ async fn a_new_policy_never_runs_the_old_body_of_its_routine() {
     rows(&admin, &format!("{define} false; GRANT INSERT ON t TO ann")).await;
     assert_eq!(answer(&ann, "SELECT n FROM t WHERE f()").await, "1");
     let protect = "ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (f())";
-    rows(&admin, protect).await;
+    rows(&admin, &format!("{other_change}{protect}")).await;
     let conflict = error(&ann, "TABLE t").await;
     assert_eq!(conflict.code().code(), "40001");
     let hint = conflict.hint().unwrap();

@@ -37,13 +37,11 @@ impl EngineSession {
         statement: &Arc<Statement>,
         given: &[Oid],
     ) -> SqlResult<Prepared> {
-        let (mut may_be_old, mut attempt) = (self.open.is_some(), 0);
+        let (mut new_objects, mut attempt) = (self.new_objects(), 0);
         loop {
             let mut uses = Vec::new();
             match self.bind_types(statement, given, &mut uses).await {
-                Err(error)
-                    if std::mem::take(&mut may_be_old)
-                        && Box::pin(self.finds_new_objects(&error)).await? => {}
+                Err(error) if Box::pin(self.finds_new_objects(&mut new_objects, &error)).await? => {}
                 Err(error) if Box::pin(self.describes_again(statement, &uses, &error, attempt)).await? => {
                     self.context.objects.take_notices();
                     attempt += 1;

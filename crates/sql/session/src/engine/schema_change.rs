@@ -136,7 +136,7 @@ impl EngineSession {
         params: Vec<Datum>,
         may_build: bool,
     ) -> SqlResult<(Frame, Done)> {
-        let (mut earlier, mut may_be_old) = (Effects::default(), self.open.is_some());
+        let (mut earlier, mut new_objects) = (Effects::default(), self.new_objects());
         let engine = self.engine.clone();
         let (mut has_waited, mut failures) = (false, 0);
         self.transaction().await?;
@@ -168,7 +168,7 @@ impl EngineSession {
                     // Writes of the failed attempt would stay if only the catalog grew.
                     let is_clean = open.workspace.write_totals().0 == writes && open.changes.len() == changes;
                     self.forget_start(start)?;
-                    if is_clean && std::mem::take(&mut may_be_old) && self.finds_new_objects(&error).await? {
+                    if is_clean && self.finds_new_objects(&mut new_objects, &error).await? {
                         earlier = frame.run.take_effects();
                         continue;
                     }

@@ -27,6 +27,15 @@ use super::transaction::{Concurrency, TransactionState};
 /// The state of a transaction before a statement, if it can return there without a replay.
 pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>, usize)>);
 
+/// Whether a statement may still look for objects that are newer than its snapshot.
+pub(super) enum NewObjects {
+    Unsought,
+    /// It has looked already, or has taken the snapshot itself.
+    Known,
+    /// It has got them without a newer snapshot, because there was no replay.
+    Adopted(NoReplay),
+}
+
 impl Engine {
     /// Takes a new snapshot. Returns `false` if the transaction's schema changes do not fit with
     /// those in it. The transaction can then only be replayed.
@@ -236,9 +245,26 @@ impl EngineSession {
         Ok(outdated.is_some())
     }
 
+    /// What a statement that begins now knows of newer objects.
+    pub(super) fn new_objects(&self) -> NewObjects {
+        match self.open {
+            Some(_) => NewObjects::Unsought,
+            None => NewObjects::Known,
+        }
+    }
+
     /// After an error of the binder: as in PostgreSQL, a transaction finds the objects that were
     /// created since its snapshot. Returns whether it knows more now.
-    pub(super) async fn finds_new_objects(&mut self, error: &SqlError) -> SqlResult<bool> {
+    pub(super) async fn finds_new_objects(
+        &mut self,
+        objects: &mut NewObjects,
+        error: &SqlError,
+    ) -> SqlResult<bool> {
+        match std::mem::replace(objects, NewObjects::Known) {
+            NewObjects::Unsought => {}
+            NewObjects::Known => return Ok(false),
+            NewObjects::Adopted(reason) => return fail_if_refused(error, &reason),
+        }
         let missing = [
             state::UNDEFINED_TABLE,
             state::UNDEFINED_COLUMN,
@@ -280,12 +306,11 @@ impl EngineSession {
             open.workspace
                 .set_floor(keys::table_version(*storage), snapshot.unwrap_or_default());
         }
-        if added.is_empty() && error.is_refusal() {
-            let mut error = error.clone();
-            reason.explain(&mut error);
-            return Err(error);
+        if added.is_empty() {
+            return fail_if_refused(error, &reason);
         }
-        Ok(!added.is_empty())
+        *objects = NewObjects::Adopted(reason);
+        Ok(true)
     }
 
     /// A row that fits no partition of the snapshot may fit a newer one. Clients retry after a
@@ -311,6 +336,16 @@ impl EngineSession {
         }
         error
     }
+}
+
+/// Ends a statement that has found no new objects, if its error must say why there was no replay.
+fn fail_if_refused(error: &SqlError, reason: &NoReplay) -> SqlResult<bool> {
+    if !error.is_refusal() {
+        return Ok(false);
+    }
+    let mut error = error.clone();
+    reason.explain(&mut error);
+    Err(error)
 }
 
 impl TransactionState {

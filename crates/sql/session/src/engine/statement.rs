@@ -224,7 +224,7 @@ impl EngineSession {
         params: Vec<Datum>,
     ) -> SqlResult<(Arc<StatementPlan>, Execution)> {
         let prefetches_epochs = self.open.is_none() && !self.modes.begin.serializable;
-        let mut may_be_old = self.open.is_some();
+        let mut new_objects = self.new_objects();
         if self.open.is_none() {
             let inserted = body.inserted_table().filter(|_| prefetches_epochs);
             let expected = self.expected(prepared, &params, inserted);
@@ -243,10 +243,7 @@ impl EngineSession {
             let frame = self.frame_after(prepared, params.iter().cloned(), earlier.clone(), attempt)?;
             frame.run.sequence_calls().has_prefetched_epochs = prefetches_epochs && attempt == 0;
             let plan = match self.plan(&frame, body).await {
-                Err(error)
-                    if std::mem::take(&mut may_be_old)
-                        && Box::pin(self.finds_new_objects(&error)).await? =>
-                {
+                Err(error) if Box::pin(self.finds_new_objects(&mut new_objects, &error)).await? => {
                     continue;
                 }
                 Err(error)

@@ -60,7 +60,7 @@ async fn the_client_repeats_the_question_while_the_cluster_cannot_answer() {
     assert_eq!(cluster.counters().outcomes, 4);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unknown_is_said_only_at_the_deadline_and_with_the_token() {
     let cluster = FakeCluster::new();
     let deadline = Duration::from_millis(300);
@@ -127,7 +127,7 @@ async fn a_one_shot_write_is_applied_once_whatever_is_lost() {
 }
 
 /// An error of the question says nothing about the commit.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn if_the_question_is_refused_the_outcome_stays_unknown() {
     let cluster = FakeCluster::new();
     let client = cluster.client_with(Client::builder().deadline(Duration::from_millis(300)));

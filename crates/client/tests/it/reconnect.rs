@@ -132,7 +132,7 @@ async fn the_client_waits_for_a_cluster_that_is_down_for_a_moment() {
     assert_eq!(increment(&client, "n").await.unwrap(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn if_the_cluster_stays_down_the_client_returns_its_error() {
     let cluster = FakeCluster::new();
     cluster.set_down(Some(KvError::unavailable("no query processor is ready")));
@@ -145,7 +145,7 @@ async fn if_the_cluster_stays_down_the_client_returns_its_error() {
     assert!(error.is_retryable());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn open_transactions_survive_the_replacement_of_their_session() {
     let cluster = FakeCluster::new();
     let lifetime = Duration::from_millis(30);

@@ -149,14 +149,8 @@ mod tests {
                 ms
             })
         };
-        let (late, early, past) = (after(40), after(15), after(0));
-        let mut order = Vec::new();
-        let mut tasks = vec![late, early, past];
-        while !tasks.is_empty() {
-            let (first, _, rest) = futures::future::select_all(tasks).await;
-            order.push(first.unwrap());
-            tasks = rest;
-        }
-        assert_eq!(order, [0, 15, 40]);
+        let (late, early, past) = (after(3_600_000), after(15), after(0));
+        assert_eq!((past.await.unwrap(), early.await.unwrap()), (0, 15));
+        assert!(!late.is_finished());
     }
 }

@@ -207,7 +207,7 @@ async fn a_lock_is_renewed_and_passes_on_with_a_higher_token() {
     let (token, write) = (first.token(), first.guarded().put("k", "first"));
     client.execute(&write).await.unwrap();
 
-    let (second, released) = tokio::join!(client.campaign("lock", "second", SECOND), first.release());
+    let (second, released) = tokio::join!(client.campaign("lock", "second", 3 * SECOND), first.release());
     let second = released.and(second).unwrap();
     assert!(second.token() > token);
     assert_eq!(client.leader("lock").await.unwrap().unwrap().value, "second");

@@ -28,7 +28,7 @@ fn atomic(key: &'static str, operation: AtomicOperation, operand: i64) -> Atomic
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_addition_has_a_hint_unless_the_transaction_depends_on_its_key() {
     let cluster = Cluster::start().await;
     cluster.world.put("alone", "10");
@@ -57,7 +57,7 @@ async fn an_addition_has_a_hint_unless_the_transaction_depends_on_its_key() {
     assert_eq!(values, ["14", "10", "7", "2", "2", "2"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_undone_addition_and_one_across_ranges_of_an_old_cluster_have_no_hint() {
     let cluster = Cluster::with_ranges(&["m"]).await;
     let mut txn = cluster.begin().await;
@@ -77,7 +77,7 @@ async fn an_undone_addition_and_one_across_ranges_of_an_old_cluster_have_no_hint
     assert_eq!(cluster.begin().await.get("a").await.unwrap().unwrap(), "102");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_operation_leaves_the_transaction_usable() {
     let cluster = Cluster::start().await;
     cluster.world.put("text", "one");
@@ -90,7 +90,7 @@ async fn a_refused_operation_leaves_the_transaction_usable() {
     assert_eq!(hints(&cluster), [("n".into(), i64::MAX)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn execute_keeps_the_order_of_mutations_and_retries_conflicts_of_atomics() {
     let cluster = Cluster::start().await;
     let put = Mutation {
@@ -122,7 +122,7 @@ async fn execute_keeps_the_order_of_mutations_and_retries_conflicts_of_atomics()
     assert!(error.to_string().contains("needs an empty mutation"), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_engines_choose_the_reads_of_additions() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -137,7 +137,7 @@ async fn only_engines_choose_the_reads_of_additions() {
     assert_eq!(cluster.world.core().attempts, []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_range_of_another_read_takes_part_only_after_a_conflict() {
     let cluster = Cluster::with_ranges(&["m"])
         .await

@@ -44,7 +44,7 @@ fn check(since: Timestamp, key: &'static str) -> Vec<CheckRequest> {
     }]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_last_write_of_each_key_counts() {
     for is_local in [true, false] {
         for (buffered, carried) in [
@@ -65,7 +65,7 @@ async fn the_last_write_of_each_key_counts() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_keeps_its_checks_while_it_waits_behind_a_read() {
     for is_local in [true, false] {
         let cluster = Cluster::start().await.with_locks();
@@ -82,7 +82,7 @@ async fn a_commit_keeps_its_checks_while_it_waits_behind_a_read() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_write_or_check_fails_the_whole_commit() {
     let config = Config {
         max_buffered_bytes: 4 * MAX_VALUE_BYTES,
@@ -117,7 +117,7 @@ async fn a_refused_write_or_check_fails_the_whole_commit() {
     assert_eq!(cluster.world.core().records, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_remote_commit_can_be_dropped_while_its_writes_are_sent() {
     let cluster = Cluster::start().await.with_locks();
     let is_reported = AtomicBool::new(false);

@@ -1,10 +1,11 @@
 //! A query processor with fake neighbours, and transactions over its unary calls.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_clock::{SharedClock, SystemClock};
+use meridian_clock::{Clock, Interval, SharedClock};
 use meridian_query::{Config, StorageNode};
 use meridian_rpc::internal::adjudicator_server::AdjudicatorServer;
 use meridian_rpc::internal::storage_server::StorageServer;
@@ -17,6 +18,7 @@ use meridian_rpc::{
 use meridian_types::{ClusterId, ClusterVersion, KeyRange, NodeName, RangeMap, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
@@ -50,6 +52,39 @@ fn whole_storage() -> Vec<StorageNode> {
     whole.map(|name| NodeName::from(name).into()).collect()
 }
 
+/// Follows the paused time of a test, so that no stall of the machine counts.
+struct PausedClock {
+    began: Instant,
+    /// Each reading takes a microsecond, so that a snapshot is later than the write before it.
+    readings: AtomicU64,
+}
+
+impl PausedClock {
+    fn shared() -> SharedClock {
+        Arc::new(Self {
+            began: Instant::now(),
+            readings: AtomicU64::new(0),
+        })
+    }
+}
+
+impl Clock for PausedClock {
+    fn now(&self) -> Interval {
+        const START: Timestamp = Timestamp(1_800_000_000_000_000_000);
+        const BOUND: Duration = Duration::from_micros(100);
+        let reading = Duration::from_micros(self.readings.fetch_add(1, Ordering::Relaxed));
+        let now = START.saturating_add(self.began.elapsed() + reading);
+        Interval {
+            earliest: now.saturating_sub(BOUND),
+            latest: now.saturating_add(BOUND),
+        }
+    }
+
+    fn max_error(&self) -> Duration {
+        Duration::from_millis(250)
+    }
+}
+
 pub type Client = KvClient<Transport>;
 
 impl Cluster {
@@ -58,10 +93,7 @@ impl Cluster {
     }
 
     pub async fn with(config: Config) -> Self {
-        let clock: SharedClock = Arc::new(SystemClock::new(
-            Duration::from_micros(100),
-            Duration::from_millis(250),
-        ));
+        let clock = PausedClock::shared();
         Self::with_clock(config, clock).await
     }
 
@@ -76,10 +108,7 @@ impl Cluster {
     }
 
     pub async fn with_config_and_storage(config: Config, keys: &[KeyRange]) -> Self {
-        let clock: SharedClock = Arc::new(SystemClock::new(
-            Duration::from_micros(100),
-            Duration::from_millis(250),
-        ));
+        let clock = PausedClock::shared();
         let storage = STORAGE.into_iter().zip(keys).map(|(name, keys)| StorageNode {
             name: name.into(),
             keys: keys.clone(),
@@ -102,10 +131,7 @@ impl Cluster {
             others.map(|name| NodeName::from(*name)).collect()
         };
         let map = RangeMap::divided(splits.iter().map(|key| (*key).into()), candidates);
-        let clock: SharedClock = Arc::new(SystemClock::new(
-            Duration::from_micros(100),
-            Duration::from_millis(250),
-        ));
+        let clock = PausedClock::shared();
         Self::build(config, clock, map, whole_storage()).await
     }
 

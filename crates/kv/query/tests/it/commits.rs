@@ -1,7 +1,7 @@
 //! Tests commits with lost replies, new owners, held keys and passed deadlines. No transaction may
 //! be applied twice, and no answer may be wrong.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian_clock::ManualClock;
 use meridian_rpc::KvError;
@@ -9,6 +9,7 @@ use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::v1::outcome_response::Outcome;
 use meridian_rpc::v1::{ExecuteRequest, Mutation};
 use meridian_types::{Attempt, Epoch, Timestamp, TxnId};
+use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Txn, execute, outcome, test_config};
 use crate::world::{HOME, Script, request};
@@ -36,7 +37,7 @@ fn attempts(cluster: &Cluster) -> Vec<(u32, u64)> {
         .collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_outcome_is_asked_for_when_a_reply_is_lost() {
     for pending in [0, 3] {
         let cluster = Cluster::start().await;
@@ -51,7 +52,7 @@ async fn the_outcome_is_asked_for_when_a_reply_is_lost() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lost_request_is_retried_as_a_new_attempt() {
     let cluster = Cluster::start().await;
     cluster.world.script([Script::LoseRequest, Script::LoseRequest]);
@@ -61,7 +62,7 @@ async fn a_lost_request_is_retried_as_a_new_attempt() {
     assert_eq!(cluster.world.core().records, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_owner_gets_a_new_attempt() {
     let cluster = Cluster::start().await;
     cluster
@@ -80,7 +81,7 @@ async fn a_new_owner_gets_a_new_attempt() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_outcome_is_asked_for_after_the_owner_was_deposed() {
     let cluster = Cluster::start().await;
     cluster.world.script([Script::Unknown]);
@@ -90,7 +91,7 @@ async fn the_outcome_is_asked_for_after_the_owner_was_deposed() {
     assert_eq!(cluster.world.core().records, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_of_held_keys_is_retried_with_the_same_start() {
     let cluster = Cluster::start().await;
     cluster.world.script(vec![Script::Refuse(Reason::Held); 4]);
@@ -106,7 +107,7 @@ async fn a_commit_of_held_keys_is_retried_with_the_same_start() {
     assert_eq!(cluster.world.core().records, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_refusal_becomes_the_right_error() {
     let cluster = Cluster::start().await;
     for (reason, definite, code) in [
@@ -129,7 +130,7 @@ async fn each_refusal_becomes_the_right_error() {
 
 /// After a refusal, another copy of the request may still reach the owner. So the client may get a
 /// definite error only after the owner has aborted the attempt (I9).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_temporarily_refused_attempt_is_aborted_before_the_client_gets_the_error() {
     let wait = Duration::from_millis(400);
     for (reason, refusals) in [
@@ -168,7 +169,7 @@ async fn a_temporarily_refused_attempt_is_aborted_before_the_client_gets_the_err
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_undecided_commit_gets_outcome_unknown_at_its_deadline() {
     for applied in [true, false] {
         let cluster = Cluster::start().await;
@@ -207,7 +208,7 @@ async fn an_undecided_commit_gets_outcome_unknown_at_its_deadline() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn asking_for_the_outcome_before_the_commit_bars_the_transaction() {
     let cluster = Cluster::start().await;
     let mut txn = writer(&cluster).await;
@@ -218,7 +219,7 @@ async fn asking_for_the_outcome_before_the_commit_bars_the_transaction() {
     assert_eq!(cluster.world.core().records, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_is_answered_only_after_its_timestamp_has_passed() {
     let cluster = Cluster::start().await;
     cluster.world.core().lead = Duration::from_millis(120);
@@ -258,7 +259,7 @@ async fn a_commit_is_answered_only_after_its_timestamp_has_passed() {
     assert_eq!(aborted.outcome(), Outcome::Aborted);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_continues_when_its_caller_disconnects() {
     let cluster = Cluster::start().await;
     cluster.world.script([Script::Slow(Duration::from_millis(60))]);
@@ -279,7 +280,7 @@ async fn a_commit_continues_when_its_caller_disconnects() {
     assert_eq!(attempts(&cluster).len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_writers_of_one_key_all_succeed_in_the_end() {
     let cluster = Cluster::start().await;
     cluster.world.put("counter", "0");
@@ -316,7 +317,7 @@ async fn concurrent_writers_of_one_key_all_succeed_in_the_end() {
     assert_eq!(txn.get("counter").await.unwrap().as_deref(), Some("20"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_aborted_attempt_is_followed_by_a_new_one() {
     let cluster = Cluster::start().await;
     let mut txn = writer(&cluster).await;
@@ -332,7 +333,7 @@ async fn an_aborted_attempt_is_followed_by_a_new_one() {
     assert_eq!(attempts(&cluster), [(1, 1), (2, 1)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_sent_after_the_deadline() {
     let cluster = Cluster::start().await;
     // The owner is known, so the commit could be sent at once.
@@ -364,7 +365,7 @@ fn blind_write(id: u8) -> ExecuteRequest {
 }
 
 /// Another copy overtakes this one, and replaces a value that this one has not seen (R22).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_does_not_report_its_reads_for_the_commit_of_another() {
     let cluster = Cluster::start().await;
     cluster.world.put("a", "seen");
@@ -395,7 +396,7 @@ async fn a_copy_does_not_report_its_reads_for_the_commit_of_another() {
 }
 
 /// A new owner refuses all starts before the end of its predecessor's lease (R18).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn execute_is_retried_until_the_new_owner_accepts_its_start() {
     let cluster = Cluster::start().await;
     cluster.world.script([Script::LoseRequest, Script::NewEpoch]);
@@ -416,7 +417,7 @@ async fn execute_is_retried_until_the_new_owner_accepts_its_start() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn execute_fails_at_once_if_the_required_start_is_after_the_deadline() {
     let cluster = Cluster::start().await;
     let window_low = cluster.clock.now().latest.saturating_add(Duration::from_secs(30));
@@ -433,7 +434,7 @@ async fn execute_fails_at_once_if_the_required_start_is_after_the_deadline() {
 }
 
 /// The repetition was not applied, but the first transaction with this id will be (I9).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_execute_gets_outcome_unknown_while_the_first_one_runs() {
     let cluster = Cluster::start().await;
     let reading = |id| ExecuteRequest {
@@ -482,7 +483,7 @@ fn id_made(cluster: &Cluster, ago: Duration) -> Vec<u8> {
 
 /// The client may have been told long ago that the transaction aborted, and no node remembers that
 /// it was barred (I9).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_delayed_for_minutes_is_refused() {
     let cluster = Cluster::start().await;
     let made = |ago| ExecuteRequest {
@@ -510,7 +511,7 @@ async fn a_request_delayed_for_minutes_is_refused() {
 }
 
 /// Timers stop while a machine is suspended, but its clock does not.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_that_became_too_old_during_suspension_cannot_start() {
     let begun = Timestamp(1_700_000_000_000_000_000);
     let clock = std::sync::Arc::new(ManualClock::new(begun, Duration::from_micros(100)));

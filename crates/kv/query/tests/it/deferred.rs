@@ -58,7 +58,7 @@ fn deletion() -> Vec<Write> {
     }]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferred_transaction_commits_from_the_last_snapshot_that_it_has_read() {
     for is_refreshed in [false, true] {
         let (_cluster, txn) = overtaken().await;
@@ -77,7 +77,7 @@ async fn a_deferred_transaction_commits_from_the_last_snapshot_that_it_has_read(
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_first_read_that_waits_begins_no_transaction_and_fixes_the_start() {
     let (cluster, client) = connect_as_is(Cluster::with_storage(&[KeyRange::all()]).await).await;
     let txn = client.begin_deferred(TxnOptions::default()).unwrap();
@@ -99,7 +99,7 @@ async fn a_first_read_that_waits_begins_no_transaction_and_fixes_the_start() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferred_transaction_reads_the_present_after_a_refresh() {
     for is_stateless in [false, true] {
         let (_cluster, txn) = overtaken().await;
@@ -114,7 +114,7 @@ async fn a_deferred_transaction_reads_the_present_after_a_refresh() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferred_transaction_keeps_its_min_start_and_is_suspended_by_a_drain() {
     let (cluster, txn) = overtaken().await;
     txn.refresh(Timestamp::MAX).await.unwrap();
@@ -124,7 +124,7 @@ async fn a_deferred_transaction_keeps_its_min_start_and_is_suspended_by_a_drain(
     cluster.world.until(|_| txn.is_suspended()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scan_continues_after_its_stateless_page_in_the_same_snapshot() {
     enum Then {
         Nothing,
@@ -175,7 +175,7 @@ async fn a_scan_continues_after_its_stateless_page_in_the_same_snapshot() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferred_transaction_that_can_no_longer_begin_is_aborted() {
     let clock = Arc::new(ManualClock::new(
         Timestamp(10_000_000_000),
@@ -191,7 +191,7 @@ async fn a_deferred_transaction_that_can_no_longer_begin_is_aborted() {
     assert!(matches!(refused.kv(), Some(KvError::Aborted { .. })), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_further_run_has_other_attempts_and_counts_as_begun_with_its_id() {
     let (cluster, txn) = overtaken().await;
     let id = txn.attach().await.unwrap().token().txn;
@@ -216,7 +216,7 @@ async fn a_further_run_has_other_attempts_and_counts_as_begun_with_its_id() {
     assert_eq!(committed.first_start, made_at.0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_first_run_does_not_count_as_begun_with_its_id() {
     let (cluster, client) = connect(Cluster::with_storage(&[KeyRange::all()]).await).await;
     let txn = client.begin_resumable(TxnOptions::default()).await.unwrap();
@@ -233,7 +233,7 @@ fn with_snapshot(client: &Client, options: TxnOptions) -> Resumable {
     txn
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferred_commit_in_doubt_is_applied_once_under_the_id_of_its_token() {
     for script in [Script::LoseRequest, Script::LoseReply, Script::Unknown] {
         let (cluster, client) = connect_as_is(Cluster::start().await).await;
@@ -251,7 +251,7 @@ async fn a_deferred_commit_in_doubt_is_applied_once_under_the_id_of_its_token() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferred_commit_outlives_its_caller() {
     let (cluster, client) = connect_as_is(Cluster::start().await).await;
     let txn = with_snapshot(&client, TxnOptions::default());
@@ -267,7 +267,7 @@ async fn a_deferred_commit_outlives_its_caller() {
     assert_eq!(cluster.world.core().records, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drain_waits_for_a_deferred_commit() {
     let config = Config {
         drain_ms: 60_000,
@@ -283,7 +283,7 @@ async fn a_drain_waits_for_a_deferred_commit() {
     assert_eq!(cluster.world.core().records, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_does_not_report_an_applied_deferred_commit_as_aborted() {
     let config = Config {
         drain_ms: 0,
@@ -308,7 +308,7 @@ async fn a_shutdown_does_not_report_an_applied_deferred_commit_as_aborted() {
     assert_eq!((token.txn, token.start), (attempt.txn, start));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferred_commit_ends_its_locks_only_if_it_succeeds() {
     for conflicts in [false, true] {
         let (cluster, client) = connect_as_is(Cluster::start().await).await;
@@ -341,7 +341,7 @@ async fn a_deferred_commit_ends_its_locks_only_if_it_succeeds() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_checks_fit_if_a_later_range_covers_them() {
     let (cluster, client) = connect_as_is(Cluster::start().await).await;
     let txn = with_snapshot(&client, TxnOptions::default());
@@ -379,23 +379,20 @@ async fn with_faulty_storage(read_attempt_ms: u64, script: ReadScript) -> (Clust
     (cluster, client)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_first_read_fails_over_without_a_transaction() {
     for script in [ReadScript::Break, ReadScript::Unavailable, STALL] {
         let (cluster, client) = with_faulty_storage(300, script).await;
-        tokio::time::pause();
         let txn = client.begin_deferred(TxnOptions::default()).unwrap();
         let found = txn.get_soon(&[Bytes::from("a")]).await;
         assert_eq!(found, Some(vec![Some(Bytes::from("1"))]), "{script:?}");
         assert_eq!(cluster.world.core().answered.len(), 2);
-        tokio::time::resume();
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_wait_of_a_first_read_counts_towards_the_attempt_at_a_stalled_node() {
     let (_cluster, client) = with_faulty_storage(2_000, STALL).await;
-    tokio::time::pause();
     let (began, keys) = (tokio::time::Instant::now(), [Bytes::from("a")]);
     let txn = client.begin_deferred(TxnOptions::default()).unwrap();
     assert_eq!(txn.get_soon(&keys).await, None);

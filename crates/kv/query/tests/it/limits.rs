@@ -30,7 +30,7 @@ fn limit(error: &KvError) -> (&str, u64, u64) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn limits_are_named() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -51,7 +51,7 @@ async fn limits_are_named() {
     assert_eq!(cluster.figure("bytes_held"), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn values_may_have_2_mib_from_cluster_version_15() {
     let mut cluster = Cluster::start().await;
     for (version, bytes) in [(14, 1 << 20), (15, 2 << 20)] {
@@ -65,7 +65,7 @@ async fn values_may_have_2_mib_from_cluster_version_15() {
 
 /// gRPC clients accept 4 MiB in one message by default, and reads may return more. A client that
 /// cannot receive the answer would not learn that its writes were committed.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_are_not_committed_when_their_client_cannot_receive_the_answer() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -102,7 +102,7 @@ async fn writes_are_not_committed_when_their_client_cannot_receive_the_answer() 
     assert_eq!(told.commit_timestamp, executed.commit_timestamp);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_and_memory_are_limited_over_all_clients() {
     let config = Config {
         max_open_transactions: 3,
@@ -131,7 +131,7 @@ async fn transactions_and_memory_are_limited_over_all_clients() {
     assert_eq!(cluster.figure("bytes_held"), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn idle_and_old_transactions_are_rolled_back_with_the_reason() {
     let config = Config {
         idle_timeout_ms: 100,
@@ -166,7 +166,7 @@ async fn idle_and_old_transactions_are_rolled_back_with_the_reason() {
     assert_eq!(cluster.world.core().records, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_limited_number_of_ended_transactions_is_remembered() {
     let cluster = Cluster::with(Config {
         finished_transactions: 2,
@@ -187,7 +187,7 @@ async fn a_limited_number_of_ended_transactions_is_remembered() {
     assert!(txns[3].commit().await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_execute_is_remembered_by_its_token_unless_it_has_failed() {
     let cluster = Cluster::with(Config {
         finished_transactions: 1,
@@ -218,7 +218,7 @@ async fn an_execute_is_remembered_by_its_token_unless_it_has_failed() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calls_that_only_read_displace_no_remembered_transaction() {
     let cluster = Cluster::with(Config {
         finished_transactions: 1,
@@ -240,7 +240,7 @@ async fn calls_that_only_read_displace_no_remembered_transaction() {
     assert!(txn.commit().await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_transactions_are_refused_while_the_clock_is_not_trusted() {
     let clock = Arc::new(ManualClock::new(
         Timestamp(10_000_000_000),
@@ -254,7 +254,7 @@ async fn new_transactions_are_refused_while_the_clock_is_not_trusted() {
     assert!(!cluster.started.service.is_ready());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn handles_of_other_nodes_are_refused() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -271,7 +271,7 @@ async fn handles_of_other_nodes_are_refused() {
     assert!(matches!(txn.get("a").await, Err(KvError::Invalid { .. })));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shutdown_refuses_new_transactions_and_lets_open_ones_end() {
     let mut cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;

@@ -23,7 +23,7 @@ async fn connect(cluster: &Cluster) -> Client {
     builder.connect().await.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn operations_that_need_not_wait_need_no_other_task() {
     let cluster = Cluster::start().await;
     let client = connect(&cluster).await;
@@ -37,7 +37,7 @@ async fn operations_that_need_not_wait_need_no_other_task() {
     assert_eq!(cluster.figure("transactions_open"), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn loops_of_ready_operations_yield() {
     let cluster = Cluster::start().await;
     let txn = connect(&cluster)
@@ -58,7 +58,7 @@ async fn loops_of_ready_operations_yield() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_that_its_caller_does_not_poll_ends_before_the_commit() {
     let cluster = Cluster::start().await;
     cluster.world.put("a", "old");
@@ -75,7 +75,7 @@ async fn a_read_that_its_caller_does_not_poll_ends_before_the_commit() {
     assert_eq!(read.now_or_never().unwrap().unwrap().unwrap(), "old");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_backlog_of_a_full_session_is_bounded_and_keeps_its_order() {
     let config = Config {
         session_operations: 1,
@@ -97,7 +97,7 @@ async fn the_backlog_of_a_full_session_is_bounded_and_keeps_its_order() {
     assert_eq!(txn.get("a").await.unwrap().unwrap(), "1024");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_end_of_the_query_processor_fails_waiting_and_later_operations() {
     let config = Config {
         drain_ms: 0,
@@ -146,7 +146,7 @@ async fn an_answer_that_arrives_during_the_handover_is_not_lost() {
     try_join_all(callers).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stateless_read_counts_against_the_limit_of_transactions() {
     let config = Config {
         max_open_transactions: 1,
@@ -164,7 +164,7 @@ async fn a_stateless_read_counts_against_the_limit_of_transactions() {
     assert_eq!(cluster.figure("transactions_open"), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_immediate_read_sees_the_present_or_an_earlier_snapshot_until_the_node_drains() {
     let cluster = Cluster::with_storage(&[KeyRange::all()]).await;
     cluster.world.core().has_shortcut = true;
@@ -182,7 +182,7 @@ async fn an_immediate_read_sees_the_present_or_an_earlier_snapshot_until_the_nod
     assert_eq!(read(None), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_about_locks_overtakes_none_of_its_locker() {
     // A release does not await a far owner, so it can end in the caller's task.
     let config = Config {
@@ -228,7 +228,7 @@ async fn a_request_about_locks_overtakes_none_of_its_locker() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_immediate_read_of_a_transaction_needs_a_fixed_snapshot_and_no_writes() {
     let cluster = Cluster::with_storage(&[KeyRange::all()])
         .await

@@ -63,7 +63,7 @@ fn received(cluster: &Cluster) -> Vec<(u64, String)> {
     locks.into_iter().map(shown).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn locks_go_to_their_owners_in_order_and_watched_keys_afterwards() {
     let cluster = Cluster::with_ranges(&["g", "p"]).await.with_locks();
     let mut session = Session::open(cluster.client()).await;
@@ -86,7 +86,7 @@ async fn locks_go_to_their_owners_in_order_and_watched_keys_afterwards() {
     assert_eq!(received(&cluster), [(2, "h".into()), (1, "a".into())]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_ranges_are_tried_at_once_and_no_wait_holds_a_later_lock() {
     let cluster = Cluster::with_ranges(&["g", "p"]).await.with_locks();
     let mut session = Session::open(cluster.client()).await;
@@ -182,7 +182,7 @@ async fn a_grant_whose_copy_is_skipped_starts_again_until_the_mirror_grants_it()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_owner_alone_confirms_share_update_exclusive() {
     let (cluster, mut session) = with_mirror(ClusterVersion::KEY_SETS).await;
     let confirmation = |mode| on_table(Action::Renew, mode, CONFIRMING);
@@ -207,7 +207,7 @@ async fn the_owner_alone_confirms_share_update_exclusive() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_skipped_renewal_keeps_a_weak_lock_where_it_is() {
     let (cluster, mut session) = with_mirror(ClusterVersion::KEY_SETS).await;
     let renewal = on_table(Action::Renew, Mode::RowExclusive, 0);
@@ -218,7 +218,7 @@ async fn a_skipped_renewal_keeps_a_weak_lock_where_it_is() {
     assert!(actions(&cluster).contains(&(2, Action::Renew, CONFIRMING)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_try_that_fails_at_the_first_mirror_takes_a_strong_lock_nowhere() {
     let (cluster, mut session) = with_mirror(ClusterVersion::KEY_SETS).await;
     let attempt = on_table(Action::Try, Mode::AccessExclusive, 1);
@@ -251,7 +251,7 @@ async fn a_weak_lock_is_released_everywhere_only_for_a_lease_after_a_change_of_t
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_gets_its_copy_and_its_watched_keys_in_one_call_after_the_grant() {
     let (cluster, mut session) = with_mirror(ClusterVersion::LOCKS).await;
     let wanted = LockRequest {
@@ -282,7 +282,7 @@ async fn a_mirror_gets_its_copy_and_its_watched_keys_in_one_call_after_the_grant
     assert_eq!(calls(), [grant]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_far_owner_is_not_awaited() {
     for await_far_owners in [false, true] {
         let config = Config {
@@ -311,7 +311,7 @@ async fn only_a_far_owner_is_not_awaited() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_try_stops_when_it_has_enough() {
     let cluster = Cluster::with_ranges(&["g", "p"]).await.with_locks();
     cluster.world.core().locked.insert("a".into());
@@ -326,7 +326,7 @@ async fn a_try_stops_when_it_has_enough() {
     assert_eq!(ask(&mut session, wanted).await.status(), Status::Waiting);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_release_interrupts_the_earlier_request_of_its_locker() {
     let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
     let mut session = Session::open(cluster.client()).await;
@@ -343,7 +343,7 @@ async fn a_release_interrupts_the_earlier_request_of_its_locker() {
     assert!(from_release.all(|(_, request)| request.action() == Action::Release));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiters_leave_room_for_other_operations() {
     let config = Config {
         session_operations: 8,
@@ -370,7 +370,7 @@ async fn waiters_leave_room_for_other_operations() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_last_waiter_of_a_cycle_across_ranges_leaves_its_queue() {
     let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
     for (stream, key, session, waited_ms, holder) in [(1, "a", 1, 1_000, 2), (2, "z", 2, 3_000, 1)] {
@@ -401,7 +401,7 @@ async fn the_last_waiter_of_a_cycle_across_ranges_leaves_its_queue() {
     assert!(matches!(session.reply().await.1, Reply::Locks(listed) if listed.entries.len() == 2));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn malformed_requests_and_old_cluster_versions_reach_no_owner() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;
@@ -438,7 +438,7 @@ async fn commit(cluster: &Cluster, keys: &[&str], fails_if_locked: bool) -> Repl
     session.reply().await.1
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_that_meets_a_lock_makes_new_attempts_or_fails_at_once() {
     let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
     let locked = KvError::Conflict {
@@ -471,7 +471,7 @@ async fn a_commit_that_meets_a_lock_makes_new_attempts_or_fails_at_once() {
 }
 
 /// Only the near mirror knows the commit's own weak lock, which lets it pass a waiter (R36).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_near_mirror_is_asked_again_after_the_checks_went_to_their_owner() {
     let config = Config {
         far_adjudicators: vec!["adj".into(), "adj-2".into()],
@@ -540,7 +540,7 @@ async fn the_near_mirror_is_asked_again_after_the_checks_went_to_their_owner() {
     assert_eq!(checked(3), [KeyRange::point(version)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_that_has_waited_for_a_second_says_so_after_few_attempts() {
     let cluster = Cluster::start().await.with_locks();
     // Four quick pauses and ten of 100 ms.
@@ -553,7 +553,7 @@ async fn a_commit_that_has_waited_for_a_second_says_so_after_few_attempts() {
     assert!(!decides[0].has_waited && decides[14].has_waited);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commits_that_wait_for_locks_leave_room_in_their_session() {
     let config = Config {
         session_operations: 4,

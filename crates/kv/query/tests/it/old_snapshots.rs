@@ -33,7 +33,7 @@ async fn ask(session: &mut Session, op: Op) -> Reply {
     session.reply().await.1
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn keys_are_searched_in_all_shards_and_ranges_in_one_after_the_other() {
     let cluster = sharded().await;
     let since = cluster.world.put("a", "old").0;
@@ -67,7 +67,7 @@ async fn keys_are_searched_in_all_shards_and_ranges_in_one_after_the_other() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_engines_of_a_raised_cluster_search_for_changes_or_ignore_locks() {
     let cluster = Cluster::start().await.with_locks();
     let mut session = engine(&cluster, true).await;
@@ -95,7 +95,7 @@ async fn only_engines_of_a_raised_cluster_search_for_changes_or_ignore_locks() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_pin_reaches_every_node_that_answers() {
     let cluster = sharded().await;
     let mut session = Session::open(cluster.client()).await;

@@ -106,7 +106,7 @@ async fn change(txn: &mut Txn, model: &mut BTreeMap<String, String>, rng: &mut S
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn outputs_and_rows_show_each_key_once_and_in_order() {
     let mut computed = 0;
     for seed in 0..30 {
@@ -140,7 +140,7 @@ async fn outputs_and_rows_show_each_key_once_and_in_order() {
     assert!(computed > 10_000, "{computed}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scan_that_wants_all_rows_takes_the_parts_that_storage_offers() {
     let cluster = sharded().await;
     cluster.world.core().page_rows = 3;
@@ -161,7 +161,7 @@ async fn a_scan_that_wants_all_rows_takes_the_parts_that_storage_offers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_ranges_take_one_request() {
     let cluster = Cluster::start().await;
     cluster.world.core().page_rows = 100;
@@ -177,7 +177,7 @@ async fn many_ranges_take_one_request() {
     assert_eq!((text.matches(';').count(), requests() - before), (30, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_commit_checks_the_ranges_and_not_the_keys_between_them() {
     for (written, conflicts) in [
         (2, true),
@@ -201,7 +201,7 @@ async fn the_commit_checks_the_ranges_and_not_the_keys_between_them() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wrong_ranges_and_programs_of_other_clients_are_refused() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -244,7 +244,7 @@ async fn indexed() -> (Cluster, ScanRequest) {
 }
 
 /// Other clients may have the right to read an index, but not its table.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rows_are_looked_up_only_for_sql_engines_without_checks_or_writes() {
     let (cluster, request) = indexed().await;
     let mut writer = begin(&cluster, Isolation::Snapshot).await;
@@ -263,7 +263,7 @@ async fn rows_are_looked_up_only_for_sql_engines_without_checks_or_writes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backward_lookup_can_resume_after_each_page() {
     let (cluster, request) = indexed().await;
     // Pages end with an output, or with an unresolved entry.

@@ -62,7 +62,7 @@ fn homes(cluster: &Cluster) -> Vec<StreamId> {
     homes
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_that_a_sealed_home_refuses_goes_to_the_heir_with_the_same_start() {
     let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;
     commit_across_split(&cluster, Script::Refuse(Reason::SnapshotTooOld))
@@ -74,7 +74,7 @@ async fn a_commit_that_a_sealed_home_refuses_goes_to_the_heir_with_the_same_star
     assert_eq!(core.records, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_home_stays_while_older_nodes_may_be_asked_for_the_outcome() {
     let cluster = splitting(ClusterVersion::ELASTIC).await;
     let ended = commit_across_split(&cluster, Script::Refuse(Reason::SnapshotTooOld)).await;
@@ -82,7 +82,7 @@ async fn the_home_stays_while_older_nodes_may_be_asked_for_the_outcome() {
     assert_eq!(homes(&cluster), [HOME]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_undecided_attempt_is_aborted_before_the_home_changes() {
     let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;
     commit_across_split(&cluster, Script::Refuse(Reason::NotReady))
@@ -96,7 +96,7 @@ async fn an_undecided_attempt_is_aborted_before_the_home_changes() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_in_the_retired_home_is_found_although_the_server_chose_the_id() {
     for reason in [Reason::SnapshotTooOld, Reason::NotReady] {
         let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;
@@ -111,7 +111,7 @@ async fn a_copy_in_the_retired_home_is_found_although_the_server_chose_the_id() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_first_commit_after_a_split_searches_for_no_owner() {
     for owner in ["adj", "adj-2"] {
         let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;

@@ -2,13 +2,14 @@
 //! the way.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian_protocol::outcomes::Outcome as Remembered;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::v1::ScanRequest;
 use meridian_types::{Attempt, Key, KeyRange, Position, RangeMap, StreamId, Timestamp};
+use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Txn};
 use crate::world::{Script, Then, VoteScript};
@@ -65,7 +66,7 @@ fn assert_given_up(cluster: &Cluster) {
     assert_eq!(core.records, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_range_gets_its_part_and_the_home_gets_everything() {
     let cluster = cluster().await;
     let mut txn = cluster.serializable().await;
@@ -103,7 +104,7 @@ async fn each_range_gets_its_part_and_the_home_gets_everything() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_in_another_range_are_checked_there() {
     let cluster = cluster().await;
     let mut skew = [cluster.serializable().await, cluster.serializable().await];
@@ -119,7 +120,7 @@ async fn reads_in_another_range_are_checked_there() {
     assert!(matches!(error, KvError::Conflict { .. }), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn prepares_are_sent_until_they_are_answered() {
     for scripts in [
         vec![VoteScript::LoseReply],
@@ -142,7 +143,7 @@ async fn prepares_are_sent_until_they_are_answered() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_permanent_refusal_is_reported_once_the_attempt_is_aborted() {
     for (no, reason, code) in [
         (VoteScript::No(Reason::Conflict), Reason::Conflict, "CONFLICT"),
@@ -176,7 +177,7 @@ async fn a_permanent_refusal_is_reported_once_the_attempt_is_aborted() {
 
 /// Another query processor ran the transaction and it committed. The other range refuses because of
 /// the transaction's own write.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_outcome_at_the_home_overrides_a_participants_refusal() {
     let cluster = cluster().await;
     script(&cluster, [VoteScript::No(Reason::Conflict)]);
@@ -200,7 +201,7 @@ async fn the_outcome_at_the_home_overrides_a_participants_refusal() {
     assert_applied_once(&cluster, commit);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn temporary_refusals_are_retried_without_the_client_noticing() {
     for (no, at_home) in [
         (Some(VoteScript::No(Reason::Held)), None),
@@ -224,7 +225,7 @@ async fn temporary_refusals_are_retried_without_the_client_noticing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_missing_vote_aborts_the_transaction_at_the_deadline() {
     for scripts in [
         vec![VoteScript::Silent; 1],
@@ -245,7 +246,7 @@ async fn a_missing_vote_aborts_the_transaction_at_the_deadline() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_is_known_as_soon_as_the_journal_node_reports_it() {
     for then in [Then::Silent, Then::Break] {
         for epochs_later in [0, 1] {
@@ -288,7 +289,7 @@ async fn a_commit_is_known_as_soon_as_the_journal_node_reports_it() {
 }
 
 /// Attempt n + 1 may begin only after attempt n is definitely aborted.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_epoch_gets_a_new_attempt_after_the_previous_one_has_ended() {
     let cluster = cluster().await;
     // The first attempt may still be under way when the next owner is found.
@@ -326,7 +327,7 @@ async fn a_new_epoch_gets_a_new_attempt_after_the_previous_one_has_ended() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_home_is_the_farthest_once_delays_are_known() {
     let cluster = cluster().await;
     cluster.world.core().delays = [("adj-2", Duration::from_millis(40))].into();
@@ -343,7 +344,7 @@ async fn the_home_is_the_farthest_once_delays_are_known() {
 }
 
 /// Keys move to another stream between two attempts. The home stays the same (R1).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_next_attempt_uses_the_changed_range_map() {
     let cluster = cluster().await;
     cluster.world.script([Script::Refuse(Reason::NotReady)]);

@@ -1,16 +1,17 @@
 //! Tests reads when storage nodes fail.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian_rpc::KvError;
 use meridian_rpc::network::links::Fitness;
 use meridian_rpc::v1::{self, BeginRequest};
 use meridian_types::Timestamp;
+use tokio::time::Instant;
 
 use crate::cluster::{Cluster, test_config};
 use crate::world::ReadScript;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_move_to_another_node_and_stay_there() {
     let cluster = Cluster::start().await;
     cluster.world.put("a", "1");
@@ -30,7 +31,7 @@ async fn reads_move_to_another_node_and_stay_there() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hedges_answer_for_a_stalled_node_which_is_then_avoided() {
     let cluster = Cluster::with(meridian_query::Config {
         read_attempt_ms: 60_000,
@@ -57,7 +58,7 @@ async fn hedges_answer_for_a_stalled_node_which_is_then_avoided() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_snapshot_stays_the_same_on_another_node() {
     let cluster = Cluster::start().await;
     cluster.world.put("a", "1");
@@ -74,7 +75,7 @@ async fn the_snapshot_stays_the_same_on_another_node() {
     assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("1"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_is_too_old_is_reported() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -94,7 +95,7 @@ async fn a_snapshot_that_is_too_old_is_reported() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_fail_with_unavailable_if_no_node_answers() {
     let cluster = Cluster::start().await;
     for node in ["st-1", "st-2"] {
@@ -122,7 +123,7 @@ async fn reads_fail_with_unavailable_if_no_node_answers() {
 
 /// The region answers from the data it has and reports its age. If that exceeds the allowed
 /// staleness, the error says by how much.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_region_that_is_cut_off_can_read_the_past() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -168,12 +169,12 @@ async fn a_region_that_is_cut_off_can_read_the_past() {
     assert!(error.to_string().contains("by itself is older by"), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_under_way_leaves_the_region_when_its_only_replica_has_failed() {
     leave_the_region(Fitness::Failed).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_leaves_the_region_while_its_only_replica_may_flap() {
     leave_the_region(Fitness::Unsteady).await;
 }

@@ -42,7 +42,7 @@ async fn read(session: &mut Session, key: &str) -> GetResponse {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn later_reads_get_a_new_snapshot_and_open_scans_keep_theirs() {
     let cluster = Cluster::start().await.with_locks();
     for key in ["a", "b", "c", "d"] {
@@ -67,7 +67,7 @@ async fn later_reads_get_a_new_snapshot_and_open_scans_keep_theirs() {
     assert_eq!(page.rows[0].value, "old");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_commit_starts_at_the_last_read_and_checks_each_range_from_earlier() {
     let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
     let mut session = engine(&cluster, false).await;
@@ -94,7 +94,7 @@ async fn the_commit_starts_at_the_last_read_and_checks_each_range_from_earlier()
     assert_eq!(prepares[0].reads, [KeyRange::point("z".into()).into()]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_without_reads_is_not_blind_after_a_refresh_or_a_check() {
     let cluster = Cluster::start().await.with_locks();
     for (op, is_blind) in [
@@ -112,7 +112,7 @@ async fn a_transaction_without_reads_is_not_blind_after_a_refresh_or_a_check() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn refreshes_need_an_engine_and_the_cluster_version() {
     let cluster = Cluster::start().await;
     let mut session = engine(&cluster, false).await;

@@ -74,7 +74,7 @@ fn expected(model: &Model, request: &ScanRequest) -> Vec<(Vec<u8>, Vec<u8>)> {
     rows
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn scans_agree_with_the_model() {
     for seed in 0..40 {
         let mut rng = StdRng::seed_from_u64(seed);
@@ -128,7 +128,7 @@ async fn scans_agree_with_the_model() {
 }
 
 /// Only the keys that a limited scan has reached are checked at commit.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_limited_serializable_scan_checks_what_it_read() {
     for (limit, reverse, written, conflicts) in [
         (2, false, "k2", true),
@@ -162,7 +162,7 @@ async fn a_limited_serializable_scan_checks_what_it_read() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn own_writes_do_not_make_a_page_too_large() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -185,7 +185,7 @@ async fn own_writes_do_not_make_a_page_too_large() {
     assert_eq!(rows, 20);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bad_scans_are_refused() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -220,7 +220,7 @@ async fn bad_scans_are_refused() {
 
 /// Own writes fill the limit before the end of the stored page. The rest of that page does not
 /// count as read.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn own_writes_that_fill_the_limit_reduce_the_checked_keys() {
     for (reverse, own, written, conflicts) in [
         (false, ["k11", "k12"], "k2", false),

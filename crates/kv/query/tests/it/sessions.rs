@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, test_config};
 use crate::session_client::{Session, begin, commit, error, get, put};
 use crate::world::{ReadScript, Script};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_whole_transaction_in_one_message() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;
@@ -59,7 +59,7 @@ async fn a_whole_transaction_in_one_message() {
     assert_eq!(core.read(b"a", Timestamp::MAX).value.as_deref(), Some(&b"2"[..]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_first_error_of_an_unanswered_write_is_reported_from_then_on() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;
@@ -103,7 +103,7 @@ async fn the_first_error_of_an_unanswered_write_is_reported_from_then_on() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_run_concurrently_but_a_commit_waits_for_its_reads() {
     let cluster = Cluster::start().await;
     cluster.world.put("a", "1");
@@ -138,7 +138,7 @@ async fn transactions_run_concurrently_but_a_commit_waits_for_its_reads() {
     ));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn later_operations_wait_for_a_range_deletion() {
     let cluster = Cluster::start().await;
     cluster.world.put("k1", "1");
@@ -173,7 +173,7 @@ async fn later_operations_wait_for_a_range_deletion() {
     assert_eq!(values[&5], None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scan_gives_one_page_for_each_request() {
     let cluster = Cluster::start().await;
     for n in 0..10 {
@@ -212,7 +212,7 @@ async fn a_scan_gives_one_page_for_each_request() {
     assert!(session.is_silent(Duration::from_millis(50)).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_end_of_a_session_rolls_back_transactions_but_commits_continue() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;
@@ -240,7 +240,7 @@ async fn the_end_of_a_session_rolls_back_transactions_but_commits_continue() {
     assert_eq!(reader.get("a").await.unwrap().as_deref(), Some("1"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn execute_and_outcome_need_no_transaction() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;
@@ -270,7 +270,7 @@ async fn execute_and_outcome_need_no_transaction() {
     assert_eq!(outcome.commit_timestamp, executed.commit_timestamp);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_limits_of_a_session_are_enforced() {
     let config = Config {
         session_transactions: 2,
@@ -327,7 +327,7 @@ async fn the_limits_of_a_session_are_enforced() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn idle_sessions_without_transactions_are_ended() {
     let config = Config {
         session_idle_ms: 80,
@@ -345,7 +345,7 @@ async fn idle_sessions_without_transactions_are_ended() {
     assert!(open.ends().await, "once its transaction was rolled back");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn operations_sent_before_the_client_closes_are_answered() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;
@@ -369,7 +369,7 @@ async fn operations_sent_before_the_client_closes_are_answered() {
 }
 
 /// The client would derive every further id from the same wrong time.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_whose_ids_are_too_old_is_ended() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;

@@ -52,7 +52,7 @@ fn between(start: &'static str, end: &'static str) -> ScanRequest {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scan_visits_all_nodes_in_its_direction() {
     let cluster = filled().await;
     let mut txn = cluster.begin().await;
@@ -86,7 +86,7 @@ async fn a_scan_visits_all_nodes_in_its_direction() {
     assert_eq!(scanned(&mut other, few).await.1, 7);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_batch_keeps_its_order_and_overlapping_nodes_replace_each_other() {
     let cluster = filled().await;
     let mut txn = cluster.begin().await;
@@ -121,7 +121,7 @@ async fn a_batch_keeps_its_order_and_overlapping_nodes_replace_each_other() {
     assert_eq!(txn.get("z").await.unwrap().as_deref(), Some("vz"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stale_scan_of_no_keys_asks_no_node_for_all_keys() {
     let cluster = filled().await;
     cluster.world.core().cut_at = Some(Timestamp(1));
@@ -138,7 +138,7 @@ async fn a_stale_scan_of_no_keys_asks_no_node_for_all_keys() {
     assert_eq!(scanned(&mut txn, nothing).await, (String::new(), 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stale_read_works_while_the_node_of_other_keys_is_silent() {
     let cluster = filled().await;
     let silent = [ReadScript::Slow(Duration::from_secs(3_600)); 100];
@@ -152,7 +152,7 @@ async fn a_stale_read_works_while_the_node_of_other_keys_is_silent() {
     assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("va"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_key_without_a_storage_node_is_named() {
     let parts = &parts()[..2];
     let cluster = Cluster::with_storage(parts).await;
@@ -200,7 +200,7 @@ fn halves() -> [KeyRange; 3] {
     [KeyRange::all(), KeyRange::new("".into(), "m".into()), upper]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scan_goes_on_when_its_shard_splits_and_moves() {
     let [all, lower, upper] = &halves();
     let cluster = filled_with(&halves()).await;
@@ -220,7 +220,7 @@ async fn a_scan_goes_on_when_its_shard_splits_and_moves() {
     assert_eq!(cluster.world.core().answered["st-1"], 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_region_is_asked_only_if_this_one_lacks_the_keys_or_fails() {
     let cluster = filled_with(&halves()).await;
     let [all, lower, _] = &halves();
@@ -248,7 +248,7 @@ async fn another_region_is_asked_only_if_this_one_lacks_the_keys_or_fails() {
     assert_eq!(far_reads(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_leave_the_region_while_its_only_replica_stalls_and_then_return() {
     for is_placed in [false, true] {
         let cluster = Cluster::with(meridian_query::Config {
@@ -301,7 +301,7 @@ async fn with_far_replica(near: usize) -> Cluster {
 
 const STALL: ReadScript = ReadScript::Slow(Duration::from_secs(600));
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn programs_with_short_deadlines_leave_a_region_whose_replicas_all_stall() {
     for near in [1, 2] {
         let cluster = with_far_replica(near).await;
@@ -339,7 +339,7 @@ async fn programs_with_short_deadlines_leave_a_region_whose_replicas_all_stall()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_of_the_past_do_not_hide_a_stall() {
     let cluster = with_far_replica(1).await;
     let mut old = cluster.begin().await;

@@ -10,7 +10,7 @@ use meridian_types::{Key, Timestamp};
 
 use crate::cluster::{Cluster, execute};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn own_writes_are_visible_at_once_and_to_others_after_the_commit() {
     let cluster = Cluster::start().await;
     cluster.world.put("a", "1");
@@ -41,7 +41,7 @@ async fn own_writes_are_visible_at_once_and_to_others_after_the_commit() {
     ));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lost_update_is_refused_and_the_retry_begins_after_the_winner() {
     let cluster = Cluster::start().await;
     cluster.world.core().lead = Duration::from_millis(30);
@@ -73,7 +73,7 @@ async fn a_lost_update_is_refused_and_the_retry_begins_after_the_winner() {
     retry.commit().await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_is_not_taken_before_min_start() {
     let cluster = Cluster::start().await;
     let min_start = cluster
@@ -98,7 +98,7 @@ async fn a_snapshot_is_not_taken_before_min_start() {
     assert!(start >= min_start && start < min_start.saturating_add(Duration::from_secs(5)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn write_skew_is_allowed_under_snapshot_isolation_and_refused_when_serializable() {
     let cluster = Cluster::start().await;
     for serializable in [false, true] {
@@ -123,7 +123,7 @@ async fn write_skew_is_allowed_under_snapshot_isolation_and_refused_when_seriali
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn serializable_transactions_refuse_phantoms_in_ranges_that_they_read() {
     let cluster = Cluster::start().await;
     cluster.world.put("k1", "1");
@@ -136,7 +136,7 @@ async fn serializable_transactions_refuse_phantoms_in_ranges_that_they_read() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_for_update_is_checked_without_being_written() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -146,7 +146,7 @@ async fn a_read_for_update_is_checked_without_being_written() {
     assert!(matches!(txn.commit().await, Err(KvError::Conflict { key, .. }) if key == Key::from("a")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_range_is_checked_without_being_read() {
     let cluster = Cluster::start().await;
     cluster.world.put("k1", "1");
@@ -172,7 +172,7 @@ async fn a_range_is_checked_without_being_read() {
     assert!(matches!(refused, Err(KvError::Invalid { .. })));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_without_writes_commits_without_messages() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.serializable().await;
@@ -183,7 +183,7 @@ async fn a_transaction_without_writes_commits_without_messages() {
     assert_eq!(cluster.world.core().attempts.len(), sent);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn savepoints_and_range_deletions_work_together() {
     let cluster = Cluster::start().await;
     for key in ["k1", "k2", "k3", "k4", "k5", "k6", "k7", "z"] {
@@ -222,7 +222,7 @@ fn names(rows: &[(String, String)]) -> Vec<&str> {
     rows.iter().map(|(key, _)| key.as_str()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cleared_range_hides_earlier_writes_and_shows_later_ones() {
     let cluster = Cluster::start().await;
     for key in ["a", "k1", "k2", "k3", "k4", "z"] {
@@ -266,7 +266,7 @@ async fn a_cleared_range_hides_earlier_writes_and_shows_later_ones() {
     assert_eq!(names(&left), ["a", "k1", "k15", "k3", "z"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cleared_range_conflicts_with_concurrent_writes_in_it() {
     let cluster = Cluster::start().await;
     cluster.world.put("k1", "stored");
@@ -291,7 +291,7 @@ async fn a_cleared_range_conflicts_with_concurrent_writes_in_it() {
     assert_eq!(cluster.begin().await.values("k", "l").await.unwrap(), []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_clears_a_limited_number_of_ranges() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
@@ -309,7 +309,7 @@ async fn a_transaction_clears_a_limited_number_of_ranges() {
     txn.commit().await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn read_only_transactions_refuse_writes_and_read_the_past() {
     let cluster = Cluster::start().await;
     let first = cluster.world.put("a", "1");
@@ -379,7 +379,7 @@ async fn read_only_transactions_refuse_writes_and_read_the_past() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn execute_checks_reads_writes_and_commits_in_one_call() {
     let cluster = Cluster::start().await;
     let stored = cluster.world.put("a", "1");
@@ -434,7 +434,7 @@ async fn execute_checks_reads_writes_and_commits_in_one_call() {
 }
 
 /// A precondition must hold at commit too, not only at the snapshot.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn preconditions_are_checked_again_at_commit() {
     let cluster = Cluster::start().await;
     cluster
@@ -459,7 +459,7 @@ async fn preconditions_are_checked_again_at_commit() {
     assert!(matches!(error, KvError::Conflict { key, .. } if key == Key::from("lock")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_id_is_used_once() {
     let cluster = Cluster::start().await;
     let begin = BeginRequest {
@@ -488,7 +488,7 @@ async fn an_id_is_used_once() {
     cluster.begin_with(other).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_sql_engines_write_tables_once_there_are_any() {
     let cluster = Cluster::start().await;
     let row = &b"\xffSt/1"[..];

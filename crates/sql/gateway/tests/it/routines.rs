@@ -63,8 +63,7 @@ async fn a_timeout_ends_recursion_that_reads_nothing() {
     client.batch_execute(create).await.unwrap();
     client.batch_execute("SET statement_timeout = 200").await.unwrap();
     assert_eq!(code(&client, "SELECT tree(500)").await, SqlState::QUERY_CANCELED);
-    client.batch_execute("RESET statement_timeout").await.unwrap();
-    assert_eq!(rows(&client, "SELECT tree(3)").await, ["8"]);
+    assert_eq!(rows(&server.connect().await, "SELECT tree(3)").await, ["8"]);
 }
 
 #[tokio::test]

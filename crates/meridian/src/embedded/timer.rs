@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn tasks_are_woken_in_order_and_never_early() {
+    async fn tasks_are_never_woken_early_and_wait_for_no_later_one() {
         let timer = Timer::start(Duration::from_micros(50)).unwrap();
         let began = Instant::now();
         let after = |ms| {

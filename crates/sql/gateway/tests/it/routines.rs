@@ -63,7 +63,11 @@ async fn a_timeout_ends_recursion_that_reads_nothing() {
     client.batch_execute(create).await.unwrap();
     client.batch_execute("SET statement_timeout = 200").await.unwrap();
     assert_eq!(code(&client, "SELECT tree(500)").await, SqlState::QUERY_CANCELED);
-    assert_eq!(rows(&server.connect().await, "SELECT tree(3)").await, ["8"]);
+    // On a busy machine, the timeout ends this statement too.
+    while let Err(error) = client.batch_execute("RESET statement_timeout").await {
+        assert_eq!(error.code(), Some(&SqlState::QUERY_CANCELED));
+    }
+    assert_eq!(rows(&client, "SELECT tree(3)").await, ["8"]);
 }
 
 #[tokio::test]

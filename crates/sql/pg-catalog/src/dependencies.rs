@@ -157,13 +157,21 @@ fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     }))
 }
 
-/// The objects whose descriptors hold what an object and its parts depend on.
+/// The objects whose descriptors hold what an object and its parts depend on, and the extensions
+/// among those dependencies.
 pub fn needed_objects(env: &Env, object: &Object) -> Vec<Oid> {
-    let holder = |found: Dependency| match found.referenced {
-        Target::Extension(oid) => Some(extensions::find(&env.catalog, oid)?.0),
-        target => target.object(&env.catalog),
+    let needed = |found: Dependency| match found.referenced {
+        Target::Extension(oid) => [
+            extensions::find(&env.catalog, oid).map(|found| found.0),
+            Some(oid),
+        ],
+        target => [target.object(&env.catalog), None],
     };
-    of_object(env, object).into_iter().filter_map(holder).collect()
+    of_object(env, object)
+        .into_iter()
+        .flat_map(needed)
+        .flatten()
+        .collect()
 }
 
 /// The dependencies of an object and its parts.

@@ -48,7 +48,7 @@ use super::owned::Owned;
 use super::terms::Term;
 use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Rewrite, Table};
 
-/// Finds the objects that the SQL in a descriptor names, which takes a binder.
+/// Finds the objects and extensions that the SQL in a descriptor names, which takes a binder.
 pub type Mentioned<'a> = &'a dyn Fn(&Arc<Catalog>, &Object) -> Vec<Oid>;
 
 /// A group of objects that a statement has changed as a whole.

@@ -26,7 +26,7 @@ async fn overtake(setup: &str, cases: &[[&str; 3]]) {
 #[tokio::test]
 async fn an_object_passes_the_changes_of_dependencies_that_do_not_concern_it() {
     let setup = "CREATE INDEX i ON t (n); CREATE EXTENSION citext; CREATE ROLE heir; CREATE ROLE testator; \
-        CREATE TABLE estate (); ALTER TABLE estate OWNER TO testator; \
+        CREATE TABLE estate (); ALTER TABLE estate OWNER TO testator; CREATE EXTENSION pg_trgm; \
         CREATE FUNCTION f(n int DEFAULT 1) RETURNS int RETURN n; \
         ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO heir";
     let cases = [
@@ -53,12 +53,17 @@ async fn an_object_passes_the_changes_of_dependencies_that_do_not_concern_it() {
         [
             "CREATE TABLE x (); CREATE EXTENSION hstore",
             "DROP EXTENSION citext; CREATE EXTENSION pgcrypto",
-            "(SELECT count(*) FROM pg_extension WHERE extname <> 'plpgsql') = 2",
+            "(SELECT count(*) FROM pg_extension WHERE extname <> 'plpgsql') = 3",
         ],
         [
             "CREATE TABLE y ()",
             "ALTER DEFAULT PRIVILEGES REVOKE SELECT ON TABLES FROM heir",
             "has_table_privilege('heir', 'y', 'SELECT')",
+        ],
+        [
+            "CREATE TABLE notes (s text); CREATE INDEX ON notes USING gin (s gin_trgm_ops)",
+            "DROP EXTENSION hstore",
+            "NOT EXISTS (TABLE notes)",
         ],
         [
             "REASSIGN OWNED BY testator TO heir",
@@ -155,6 +160,21 @@ async fn changes_of_roles_and_databases_follow_those_in_other_databases() {
         b: SELECT has_database_privilege('r', 'other', 'CREATE') => t"
     );
     sessions.run(&script).await;
+}
+
+#[tokio::test]
+async fn a_replay_follows_a_default_grantee_that_another_database_has_renamed() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run("a: CREATE DATABASE other").await;
+    sessions.move_b_to("other").await;
+    let script = "
+        a: SET meridian.read_committed = on; CREATE ROLE r
+        a: ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO r
+        a: BEGIN; CREATE TABLE x ()
+        b: ALTER ROLE r RENAME TO q; CREATE ROLE r
+        a: SELECT 1; COMMIT => 1
+        a: SELECT has_table_privilege('q', 'x', 'SELECT'), has_table_privilege('r', 'x', 'SELECT') => t|f";
+    sessions.run(script).await;
 }
 
 /// Only a replay checks the new table against the new constraint.
@@ -601,7 +621,7 @@ async fn a_refresh_passes_a_new_constant_that_names_its_view() {
 /// PostgreSQL 18.6 waits in all these cases, and 15 only in the last.
 #[tokio::test]
 async fn a_drop_waits_for_a_new_user_that_locks_no_relation() {
-    let mut script = "a: CREATE EXTENSION citext; CREATE SCHEMA s".to_owned();
+    let mut script = "a: CREATE EXTENSION citext; CREATE EXTENSION pg_trgm; CREATE SCHEMA s".to_owned();
     for (open, dropped, answer) in [
         (
             "CREATE TABLE x (a regclass DEFAULT 'child'::regclass)",
@@ -609,6 +629,11 @@ async fn a_drop_waits_for_a_new_user_that_locks_no_relation() {
             "error 2BP01",
         ),
         ("CREATE TABLE y (a citext)", "EXTENSION citext", "error 2BP01"),
+        (
+            "CREATE TABLE z (a text); CREATE INDEX ON z USING gin (a gin_trgm_ops)",
+            "EXTENSION pg_trgm",
+            "error 2BP01",
+        ),
         ("CREATE PUBLICATION p FOR TABLES IN SCHEMA s", "SCHEMA s", ""),
     ] {
         script +=

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 
-use super::needs::{is_type_or_routine, needs, type_objects};
+use super::needs::{is_type_or_routine, needs_with, type_objects};
 use super::{Claim, Mentioned, Side};
-use crate::catalog::terms::{Term, entries};
+use crate::catalog::owned::Owned;
 use crate::catalog::{Catalog, Column, Object, PG_CATALOG, Renames, Rewrite, keys};
 
 /// What a statement locks besides the tables and views that it changes.
@@ -53,11 +53,11 @@ impl ObjectLocks {
             ..Self::default()
         };
         for new in side.redefined() {
-            let known = before
-                .object(new.oid())
-                .map(|old| needs(before, old, mentioned))
-                .unwrap_or_default();
-            for oid in needs(after, new, mentioned) {
+            let (old, named) = (before.object(new.oid()), mentioned(after, new));
+            let known = old.map(|old| mentioned(before, old)).unwrap_or_default();
+            locks.add_used_extensions(before, &named, &known);
+            let known = old.map(|old| needs_with(before, old, known)).unwrap_or_default();
+            for oid in needs_with(after, new, named) {
                 let is_relation = after.object(oid).is_some_and(|needed| needed.lock_id().is_some());
                 // The texts that a rename rewrites in other objects are no new queries.
                 let is_queried = is_relation && side.changed.len() == 1 && queries(before, new, oid);
@@ -70,7 +70,6 @@ impl ObjectLocks {
                 }
             }
             locks.add_held_composites(before, after, new);
-            locks.add_used_extensions(before, new);
         }
         if side.changed.contains(&PG_CATALOG) {
             locks.add_published_schemas(before, after);
@@ -106,14 +105,12 @@ impl ObjectLocks {
         }
     }
 
-    fn add_used_extensions(&mut self, before: &Catalog, new: &Object) {
-        let known = before
-            .object(new.oid())
-            .map(|old| entries(old))
-            .unwrap_or_default();
-        for (term, _) in entries(new).difference(&known) {
-            if let Term::UsesExtension(name) = term {
-                self.extensions.insert(name.clone(), LockMode::RowShare);
+    /// The extensions among what an object mentions now, but did not mention before.
+    fn add_used_extensions(&mut self, before: &Catalog, named: &[Oid], known: &[Oid]) {
+        for oid in named.iter().filter(|oid| !known.contains(oid)) {
+            let installed = before.holders(*oid).flat_map(Owned::extensions);
+            for extension in installed.filter(|found| found.oid == *oid) {
+                self.extensions.insert(extension.name.clone(), LockMode::RowShare);
             }
         }
     }

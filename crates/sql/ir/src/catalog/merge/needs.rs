@@ -11,7 +11,11 @@ use crate::catalog::{Catalog, Column, DomainCheck, Index, Object, Table};
 /// The other objects of its catalog that an object needs, and their schemas, because stored
 /// definitions have qualified names.
 pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentioned<'_>) -> BTreeSet<Oid> {
-    let mut all = mentioned(catalog, object);
+    needs_with(catalog, object, mentioned(catalog, object))
+}
+
+/// [`needs`] for a caller that has `all` that the object mentions.
+pub(super) fn needs_with(catalog: &Catalog, object: &Object, mut all: Vec<Oid>) -> BTreeSet<Oid> {
     all.push(object.schema());
     all.extend(type_objects(catalog, object));
     all.extend(object.used_collations());

@@ -5,7 +5,7 @@ use meridian_sql_types::Oid;
 
 use super::needs::{needs, shape, type_objects};
 use super::{Mentioned, Side};
-use crate::catalog::{Catalog, Object, Schema, Table};
+use crate::catalog::{Catalog, Object, Table};
 
 /// Whether `dependent`, which `side` has stored, is valid with what `altered` has made of `needed`.
 pub(super) fn is_unaffected(
@@ -19,7 +19,12 @@ pub(super) fn is_unaffected(
         return false;
     };
     if let (Object::Schema(old), Object::Schema(new)) = (&**old, &**new) {
-        return old.name == new.name && !may_use_lost_extension(dependent, side.catalog, old, new);
+        let mut lost = old
+            .extensions
+            .iter()
+            .filter(|found| !new.extensions.contains(found));
+        return old.name == new.name
+            && !lost.any(|found| mentioned(side.catalog, dependent).contains(&found.oid));
     }
     if has_only_signature(dependent) && old.as_routine().is_none() {
         return true;
@@ -48,15 +53,6 @@ pub(super) fn is_unaffected(
         (Object::Sequence(known), Object::Sequence(sequence)) => known.is_attached_like(sequence),
         _ => known.definitions() == dependent.definitions() && known.triggers() == dependent.triggers(),
     }
-}
-
-fn may_use_lost_extension(dependent: &Object, catalog: &Catalog, old: &Schema, new: &Schema) -> bool {
-    let lost = old
-        .extensions
-        .iter()
-        .filter(|extension| !new.extensions.contains(extension));
-    lost.flat_map(|extension| catalog.possible_users_of_extension(extension.oid))
-        .any(|user| user.oid() == dependent.oid())
 }
 
 /// Whether an object has no query or foreign key that could rely on the indexes of a table.

@@ -71,13 +71,15 @@ impl<'r> Refit<'r> {
         let owner = Acting::restricted_owner(table, env);
         let mut rules = run.session.definitions.rules(table, &owner)?;
         let checks_domains = earlier.has_new_domain_rules(&env.catalog, known, table);
+        let checks_all = known.has_redeclared_columns(table);
         rules.checks.retain(|(name, _)| {
             let check = table.checks.iter().find(|check| check.name == *name);
             // The check for empty ranges has the name of its key.
             let is_of_key = table.indexes.iter().any(|it| it.is_temporal && it.name == *name);
-            check.map_or(checks_domains || is_of_key, |check| {
-                known.checks.iter().all(|old| old.oid != check.oid)
-            })
+            checks_all
+                || check.map_or(checks_domains || is_of_key, |check| {
+                    known.checks.iter().all(|old| old.oid != check.oid)
+                })
         });
         let writer = Writer::unregistered(run, owner, Arc::new(table.clone()), Arc::new(rules));
         Ok(Self {

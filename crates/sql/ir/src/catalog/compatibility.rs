@@ -219,7 +219,8 @@ impl Catalog {
             let has_rows = writes.stores_rows() || writes.removes_keys;
             writes.removes_keys && has_new_children()
                 || !is_alike && old.lost_columns(new).next().is_some()
-                || writes.stores_rows() && self.has_new_domain_rules(later, old, new)
+                || writes.stores_rows()
+                    && (self.has_new_domain_rules(later, old, new) || old.has_redeclared_columns(new))
                 || has_rows && !is_alike && has_new_rules(&old.for_writers(), &new.for_writers())
         };
         // The end of an online build writes the table's version too.
@@ -264,7 +265,7 @@ impl Catalog {
 
     /// Whether the row events of one of its tables describe it otherwise than a later catalog does.
     pub fn has_outdated_events(&self, later: &Self, old: &Table) -> bool {
-        let ty = |column: &Column| column.ty;
+        let ty = |column: &Column| (column.ty, column.domain);
         let differs = |new: &Table| {
             old.columns.iter().map(ty).ne(new.columns.iter().map(ty))
                 || old.lost_columns(new).next().is_some()

@@ -524,6 +524,35 @@ async fn a_deletion_conflicts_with_the_children_of_a_new_foreign_key() {
 }
 
 #[tokio::test]
+async fn a_writer_passes_a_new_domain_or_collation_if_its_rows_fit() {
+    let mut sessions = Sessions::by_default().await;
+    let setup = "
+        a: CREATE DOMAIN short AS text CHECK (length(VALUE) < 2) NOT NULL
+        a: CREATE DOMAIN worded AS text COLLATE \"en-x-icu\"";
+    sessions.run(setup).await;
+    let collated = "text COLLATE \"en-x-icu\"";
+    for (old, new, value, expected) in [
+        ("text", "short", "'A'", ""),
+        ("text", "short", "'AB'", "error 40001"),
+        ("text", "short", "NULL", "error 40001"),
+        ("short", "text", "'A'", ""),
+        ("text", collated, "'A'", ""),
+        ("text", collated, "'Z'", "error 40001"),
+        ("text", "worded", "'Z'", "error 40001"),
+    ] {
+        let script = format!(
+            "
+            a: CREATE TABLE x (s {old} CHECK (s < 'm'))
+            a: {BEGIN}; INSERT INTO x VALUES ({value})
+            b: ALTER TABLE x ALTER s TYPE {new}
+            a: COMMIT => {expected}
+            b: DROP TABLE x"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn a_writer_with_a_token_passes_a_new_column_and_its_index() {
     let mut sessions = Sessions::by_default().await;
     let begin = "BEGIN; INSERT INTO t VALUES (5); SHOW meridian.commit_token";

@@ -46,6 +46,22 @@ async fn a_row_filter_passes_a_writer_and_judges_its_earlier_rows() {
 }
 
 #[tokio::test]
+async fn the_events_of_a_writer_name_the_new_domain_of_a_column() {
+    let count_types = COUNT_INSERTS.replace("'I'", "'Y'");
+    let script = format!(
+        "
+        b: CREATE DOMAIN amount AS int; CREATE PUBLICATION p FOR TABLE t
+        b: {CREATE_SLOT} => s
+        a: {NO_REPLAY}; INSERT INTO t VALUES (5)
+        b: ALTER TABLE t ALTER n TYPE amount
+        a: COMMIT
+        b: {COUNT_INSERTS} => 1
+        b: {count_types} => 1"
+    );
+    Sessions::by_default().await.run(&script).await;
+}
+
+#[tokio::test]
 async fn a_row_filter_is_not_merged_with_the_drop_of_its_column() {
     let script = "
         a: CREATE TABLE item (id int PRIMARY KEY, n int)

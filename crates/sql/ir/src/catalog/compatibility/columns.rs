@@ -14,6 +14,15 @@ impl Table {
         columns.filter(move |column| later.column(column.id).is_none_or(|now| now.name != column.name))
     }
 
+    /// Whether a later descriptor gives one of its columns another domain or collation, with which
+    /// any check may have another result.
+    pub fn has_redeclared_columns(&self, later: &Self) -> bool {
+        self.columns.iter().any(|old| {
+            let new = later.column(old.id);
+            new.is_some_and(|new| (old.domain, &old.collation) != (new.domain, &new.collation))
+        })
+    }
+
     /// Whether a comparison with `last` finds all that it has lost on its way through `between`.
     pub fn shows_losses(&self, between: &Self, last: &Self) -> bool {
         let loses = |old: &Self, new: &Self| old.lost_columns(new).next().is_some();
@@ -65,6 +74,8 @@ pub(super) fn fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
     let reverted = Column {
         name: old.name.clone(),
         ty: old.ty,
+        domain: old.domain,
+        collation: old.collation.clone(),
         not_null: old.not_null,
         not_null_constraint: old.not_null_constraint.clone(),
         default: old.default.clone(),
@@ -83,6 +94,7 @@ pub(super) fn is_filled_alike(table: &Table, new: &Column) -> bool {
     match table.column(new.id) {
         Some(old) => {
             (&old.default, old.identity, &old.generated) == (&new.default, new.identity, &new.generated)
+                && old.domain == new.domain
         }
         None => new.default.is_none() && new.missing.is_none() && new.domain.is_none(),
     }

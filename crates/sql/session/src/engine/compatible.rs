@@ -4,6 +4,7 @@
 //! closer, and replaces it by an exact one. Nothing here relies on the locks at the owners.
 
 mod backfill;
+mod lost_searches;
 mod publications;
 mod refit;
 mod republish;
@@ -99,6 +100,7 @@ impl TransactionState {
             .before
             .without_overlay()
             .unwrap_or_else(|| self.before.clone());
+        let before = self.forget_lost_searches(before, latest);
         self.refined.has_met_changes = true;
         let orphaning = self.orphaning_uses(latest);
         let renamed = LazyCell::new(|| with_names_of(&before, latest));

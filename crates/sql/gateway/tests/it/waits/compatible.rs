@@ -524,6 +524,63 @@ async fn a_deletion_conflicts_with_the_children_of_a_new_foreign_key() {
 }
 
 #[tokio::test]
+async fn a_deletion_passes_the_loss_of_the_index_in_which_it_has_searched() {
+    let mut sessions = Sessions::by_default().await;
+    let plain = "CREATE TABLE part (whole int REFERENCES x ON DELETE CASCADE)";
+    let partitioned =
+        format!("{plain} PARTITION BY LIST (whole); CREATE TABLE rest PARTITION OF part DEFAULT");
+    for (table, change) in [
+        (plain, "DROP INDEX i"),
+        (plain, "REINDEX INDEX CONCURRENTLY i"),
+        (partitioned.as_str(), "DROP INDEX i"),
+    ] {
+        for (whole, expected, left) in [(2, "", "2 2"), (1, "error 40001", "1 1 2")] {
+            let script = format!(
+                "
+                a: CREATE TABLE x (id int PRIMARY KEY); INSERT INTO x VALUES (1), (2)
+                a: {table}; CREATE INDEX i ON part (whole); INSERT INTO part VALUES (1), (2)
+                a: {BEGIN}; DELETE FROM x WHERE id = 1
+                b: {change}
+                b: INSERT INTO part VALUES ({whole})
+                a: COMMIT => {expected}
+                b: TABLE part ORDER BY 1 => {left}"
+            );
+            sessions.run(&script).await;
+            sessions.verify().await;
+            sessions.run("b: DROP TABLE x, part").await;
+        }
+    }
+}
+
+/// Finding the table `found` makes it note the first change, which needs a refit of its own.
+#[tokio::test]
+async fn a_deletion_searches_again_after_an_earlier_change_of_its_table() {
+    let script = format!(
+        "
+        a: CREATE INDEX i ON child (parent)
+        a: {BEGIN}; DELETE FROM t WHERE id = 1
+        b: CREATE INDEX ON t (n); CREATE TABLE found ()
+        a: TABLE found
+        b: DROP INDEX i
+        b: INSERT INTO child VALUES (1, 1)
+        a: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_serializable_search_does_not_pass_the_loss_of_its_index() {
+    let script = "
+        a: CREATE INDEX i ON child (parent); SET enable_seqscan = off
+        a: BEGIN ISOLATION LEVEL SERIALIZABLE; SAVEPOINT s; ROLLBACK TO s
+        a: SELECT id FROM child WHERE parent = 1; INSERT INTO child VALUES (1, 2)
+        b: DROP INDEX i
+        b: INSERT INTO child VALUES (2, 1)
+        a: COMMIT => error 40001";
+    by_default(script).await;
+}
+
+#[tokio::test]
 async fn a_writer_passes_a_new_domain_or_collation_if_its_rows_fit() {
     let mut sessions = Sessions::by_default().await;
     let setup = "

@@ -126,6 +126,16 @@ impl Table {
             && keys.any(|known| known.oid == key && known.inherited_from.is_some())
     }
 
+    /// Whether one of its indexes may have been searched for duplicates or overlaps. The retired
+    /// entries of a rebuilt constraint look like a plain index, so only their columns tell.
+    pub fn may_serve_constraint(&self, index: &Index) -> bool {
+        let mut searched = self
+            .indexes
+            .iter()
+            .filter(|it| it.is_deferrable || it.is_exclusion());
+        index.is_unique || searched.any(|it| it.column_ids() == index.column_ids())
+    }
+
     /// The descriptor without privileges, comments, hints, and the validity of constraints.
     fn for_writers(&self) -> Self {
         let mut table = self.clone();
@@ -457,5 +467,27 @@ mod tests {
             during.compatibility(&after, during.table(oid).unwrap(), Some(writes), |_| false, true)
         });
         assert_eq!(found, [Compatibility::Compatible; 2]);
+    }
+
+    #[test]
+    fn the_retired_entries_of_a_deferrable_key_are_no_plain_index() {
+        let index = |id, column| {
+            Index::new(
+                Oid(20_000 + id),
+                String::new(),
+                id,
+                vec![IndexColumn::new(column)],
+            )
+        };
+        let (plain, mut key, mut replacement) = (index(1, 1), index(2, 2), index(3, 2));
+        (key.is_deferrable, replacement.replaces) = (true, Some(2));
+        let mut table = Table::new(Oid(20_000), PUBLIC, "t".to_owned(), "me".to_owned());
+        table.indexes = vec![plain, key, replacement];
+        assert!(table.swap_entries(Oid(20_003)));
+        let found = table
+            .indexes
+            .iter()
+            .map(|it| (it.id, table.may_serve_constraint(it)));
+        assert_eq!(Vec::from_iter(found), [(1, false), (3, true), (2, true)]);
     }
 }

@@ -569,6 +569,19 @@ async fn a_deletion_searches_again_after_an_earlier_change_of_its_table() {
 }
 
 #[tokio::test]
+async fn a_deletion_does_not_pass_the_loss_of_its_index_as_a_replica() {
+    let script = format!(
+        "
+        a: CREATE INDEX i ON child (parent)
+        a: {BEGIN}; DELETE FROM t WHERE id = 1; SET LOCAL session_replication_role = replica
+        b: DROP INDEX i
+        b: INSERT INTO child VALUES (1, 1)
+        a: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
 async fn a_serializable_search_does_not_pass_the_loss_of_its_index() {
     let script = "
         a: CREATE INDEX i ON child (parent); SET enable_seqscan = off

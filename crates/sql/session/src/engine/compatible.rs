@@ -4,6 +4,7 @@
 //! closer, and replaces it by an exact one. Nothing here relies on the locks at the owners.
 
 mod backfill;
+mod lost_searches;
 mod publications;
 mod refit;
 mod republish;
@@ -99,6 +100,7 @@ impl TransactionState {
             .before
             .without_overlay()
             .unwrap_or_else(|| self.before.clone());
+        let before = self.forget_lost_searches(before, latest);
         self.refined.has_met_changes = true;
         let orphaning = self.orphaning_uses(latest);
         let renamed = LazyCell::new(|| with_names_of(&before, latest));
@@ -343,6 +345,8 @@ pub(super) struct Refined {
     pub(super) late_grants: BTreeMap<u32, Option<u64>>,
     /// Others have committed a newer catalog than its first one.
     has_met_changes: bool,
+    /// An index is gone in which it has looked for referencing rows.
+    has_lost_searches: bool,
     /// The written tables in which an INSERT would store other rows by now.
     with_other_inserts: BTreeSet<u32>,
     /// The written tables that others have changed. For one that needs a refit: the last catalog

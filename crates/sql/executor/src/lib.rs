@@ -128,10 +128,10 @@ pub use large_objects::{Descriptors, LargeObjects, writes_large_objects};
 pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
 pub use locks::{
-    Candidates, Demand, Handling, HeldLocks, LockedRow, LockedTable, Locking, Locks, MAX_MARKED_ROWS,
-    NEW_PARTITIONS, NeededLocks, Noting, Outlasting, Place, Premises, Reference, SchemaLock, TableUse,
-    Tenure, Waiting, blind_insert, has_firm_locks, lock_on, lock_timeout, locked_sequence, sequence_lock,
-    table_lock, wait_event,
+    Candidates, Demand, Handling, HeldLocks, LockedRow, LockedTable, Locking, LockingQuery, Locks,
+    MAX_MARKED_ROWS, NEW_PARTITIONS, NeededLocks, Noting, Outlasting, Place, Premises, Reference, SchemaLock,
+    TableUse, Tenure, Waiting, blind_insert, has_firm_locks, has_locking_limit, lock_on, lock_timeout,
+    locked_sequence, sequence_lock, table_lock, wait_event,
 };
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};

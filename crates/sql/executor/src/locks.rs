@@ -7,6 +7,7 @@
 //! | `rows` | the operator for FOR UPDATE and the other locking clauses |
 //! | `demand` | how many rows it locks at a time |
 //! | `candidates` | the rows that it leaves for a cursor to lock |
+//! | `continued` | the rows beyond its LIMIT, in the place of those that the cursor skips |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
 //! | `turns` | the order of those that foreign keys and AFTER triggers take |
 //! | `speculative` | those of them that ON CONFLICT must not hold while it waits |
@@ -20,6 +21,7 @@
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
 mod candidates;
+mod continued;
 mod demand;
 mod enforced;
 pub(crate) mod exports;
@@ -48,7 +50,8 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
-pub use self::candidates::{Candidates, Noting};
+pub use self::candidates::{Candidates, Noting, has_locking_limit};
+pub use self::continued::LockingQuery;
 pub use self::demand::Demand;
 pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
 pub use self::group::NeededLocks;

@@ -15,7 +15,7 @@ pub(crate) use self::order::Order;
 use self::order::SortColumn;
 pub(crate) use self::sorter::Sorter;
 use super::tables::{eval_into, hash_key, is_same_key};
-use super::{Demand, ExecutionContext, Rows, produce};
+use super::{Demand, ExecutionContext, Output, Rows, produce};
 use meridian_sql_ir::catalog::KeyForm;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::{Limit, Plan, SortKey};
@@ -176,47 +176,13 @@ impl ExecutionContext {
         input: impl FnOnce(Option<u64>) -> Rows<'a> + Send + 'a,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
-            let mut skip = self.offset(limit.offset.as_ref(), &env).await?;
-            let mut left = self.limit_count(limit, &env).await?;
-            let mut last: Option<Row> = None;
+            let skip = self.offset(limit.offset.as_ref(), &env).await?;
+            let left = self.limit_count(limit, &env).await?;
             if left == 0 {
                 return Ok(());
             }
-            let mut input = input((left < u64::MAX).then(|| skip.saturating_add(left)));
-            while let Some(mut batch) = input.try_next().await? {
-                let skipped = batch.len().min(usize::try_from(skip).unwrap_or(usize::MAX));
-                skip -= u64::try_from(skipped).unwrap_or_default();
-                batch.drain(..skipped);
-                let taken = batch.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-                left -= u64::try_from(taken).unwrap_or_default();
-                let rest = batch.split_off(taken);
-                if let Some(keys) = &limit.with_ties {
-                    if left == 0 && taken > 0 {
-                        last = batch.last().map(|row| eval_keys(keys, row, &env)).transpose()?;
-                    }
-                    if let Some(last) = &last {
-                        let mut ended = false;
-                        for row in rest {
-                            let key = eval_keys(keys, &row, &env)?;
-                            if compare(&key, last, keys) != Ordering::Equal {
-                                ended = true;
-                                break;
-                            }
-                            batch.push(row);
-                        }
-                        out.send(batch).await;
-                        if ended {
-                            return Ok(());
-                        }
-                        continue;
-                    }
-                }
-                out.send(batch).await;
-                if left == 0 {
-                    return Ok(());
-                }
-            }
-            Ok(())
+            let input = input((left < u64::MAX).then(|| skip.saturating_add(left)));
+            pass_limited(input, (skip, left), limit, &env, &mut out).await
         })
     }
 
@@ -281,4 +247,49 @@ impl ExecutionContext {
             .transpose()
             .map_err(|_| SqlError::new(code, format!("{clause} must not be negative")))
     }
+}
+
+/// Passes on `left` rows and their ties, after the first `skip`.
+pub(crate) async fn pass_limited(
+    mut input: Rows<'_>,
+    (mut skip, mut left): (u64, u64),
+    limit: &Limit,
+    env: &Env,
+    out: &mut Output,
+) -> SqlResult<()> {
+    let mut last: Option<Row> = None;
+    while let Some(mut batch) = input.try_next().await? {
+        let skipped = batch.len().min(usize::try_from(skip).unwrap_or(usize::MAX));
+        skip -= u64::try_from(skipped).unwrap_or_default();
+        batch.drain(..skipped);
+        let taken = batch.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+        left -= u64::try_from(taken).unwrap_or_default();
+        let rest = batch.split_off(taken);
+        if let Some(keys) = &limit.with_ties {
+            if left == 0 && taken > 0 {
+                last = batch.last().map(|row| eval_keys(keys, row, env)).transpose()?;
+            }
+            if let Some(last) = &last {
+                let mut ended = false;
+                for row in rest {
+                    let key = eval_keys(keys, &row, env)?;
+                    if compare(&key, last, keys) != Ordering::Equal {
+                        ended = true;
+                        break;
+                    }
+                    batch.push(row);
+                }
+                out.send(batch).await;
+                if ended {
+                    return Ok(());
+                }
+                continue;
+            }
+        }
+        out.send(batch).await;
+        if left == 0 {
+            return Ok(());
+        }
+    }
+    Ok(())
 }

@@ -48,7 +48,7 @@ use self::locals::Locals;
 use self::machine::Machine;
 pub use self::machine::{catches, names_code};
 use self::results::Results;
-pub use self::spi::{Collected, Expression, Fetched, Frame, Reader, Simple, Spi, Statement};
+pub use self::spi::{Collected, Expression, Fetched, Frame, LoopSource, Reader, Simple, Spi, Statement};
 pub use self::trace::CallStack;
 pub use self::triggers::call_trigger;
 

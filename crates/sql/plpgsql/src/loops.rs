@@ -12,7 +12,7 @@ use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::locals::Locals;
-use super::spi::{Reader, Spi};
+use super::spi::{LoopSource, Reader, Spi};
 
 /// The errors for a first value, a last one and a step that are NULL.
 pub(super) const NULL_BOUNDS: [&str; 3] = [
@@ -41,10 +41,9 @@ enum Items {
         columns: Fields,
     },
     Cursor {
-        variable: Slot,
         name: String,
-        /// Whether the variable was NULL before.
-        is_unnamed: bool,
+        /// Its variable, if that was NULL before.
+        unnamed: Option<Slot>,
     },
     Elements {
         array: Arc<Array>,
@@ -79,17 +78,19 @@ impl Loop {
                 return Self::counting([next, last, step], *is_reverse);
             }
             Iteration::Rows(source) => {
-                let (columns, rest) = locals
-                    .open(source, Some(loop_reader(&locals.body.program.code, start)))
-                    .await?;
-                let batch = Vec::new().into_iter();
-                Items::Rows { batch, rest, columns }
+                let reader = loop_reader(&locals.body.program.code, start);
+                match locals.open_loop(source, reader).await? {
+                    LoopSource::Rows(columns, rest) => {
+                        let batch = Vec::new().into_iter();
+                        Items::Rows { batch, rest, columns }
+                    }
+                    LoopSource::Cursor(name) => Items::Cursor { name, unnamed: None },
+                }
             }
             Iteration::Cursor { cursor, query } => {
                 let reader = loop_reader(&locals.body.program.code, start);
                 Items::Cursor {
-                    variable: *cursor,
-                    is_unnamed: locals.value(*cursor)?.is_null(),
+                    unnamed: locals.value(*cursor)?.is_null().then_some(*cursor),
                     name: locals.open_cursor(*cursor, query, None, reader).await?,
                 }
             }
@@ -238,14 +239,9 @@ impl Loop {
     }
 
     pub(super) fn end(self, locals: &mut Locals<'_, impl Spi>) -> SqlResult<()> {
-        if let Items::Cursor {
-            variable,
-            name,
-            is_unnamed,
-        } = self.items
-        {
+        if let Items::Cursor { name, unnamed } = self.items {
             locals.spi.close_cursor(&name)?;
-            if is_unnamed {
+            if let Some(variable) = unnamed {
                 locals.set(variable, Datum::Null)?;
             }
         }

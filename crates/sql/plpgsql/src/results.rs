@@ -129,7 +129,7 @@ impl<'a> Results<'a> {
     /// RETURN QUERY. Returns the number of rows.
     pub(super) async fn query(&mut self, locals: &Locals<'_, impl Spi>, source: &Source) -> SqlResult<u64> {
         const MISMATCH: &str = "structure of query does not match function result type";
-        let (columns, mut rows) = locals.open(source, None).await?;
+        let (columns, mut rows) = locals.open(source).await?;
         locals.spi.check_result(&self.shape)?;
         match &self.shape.fields {
             Some(fields) => compare(locals, &columns, fields, MISMATCH, true)?,

@@ -25,6 +25,14 @@ pub struct Reader {
     pub may_commit: bool,
 }
 
+/// Where a loop over a statement gets its rows.
+pub enum LoopSource {
+    /// From a stream with these columns.
+    Rows(Fields, Rows<'static>),
+    /// From the cursor with this name, which it closes.
+    Cursor(String),
+}
+
 /// The environment of one call of a routine.
 pub trait Spi: Sized + Sync + 'static {
     /// A statement of a body, with its cached plan.
@@ -94,14 +102,20 @@ pub trait Spi: Sized + Sync + 'static {
         variables: &dyn Variables,
     ) -> impl Future<Output = SqlResult<u64>> + Send;
 
-    /// Begins a statement whose rows show no later writes, whenever they are read. A loop skips
-    /// the locked rows that its body has changed. `of_loop` is `None` for RETURN QUERY.
+    /// Begins a statement whose rows show no later writes, whenever they are read.
     fn open(
         &self,
         statement: &Self::Statement,
         variables: &dyn Variables,
-        of_loop: Option<Reader>,
     ) -> impl Future<Output = SqlResult<(Fields, Rows<'static>)>> + Send;
+
+    /// The same for a loop, which skips the locked rows that its body has changed.
+    fn open_loop(
+        &self,
+        statement: &Self::Statement,
+        variables: &dyn Variables,
+        reader: Reader,
+    ) -> impl Future<Output = SqlResult<LoopSource>> + Send;
 
     /// Opens a cursor, and returns its name. Without a name, it gets a new one. `place` gives an
     /// error of the query its context.

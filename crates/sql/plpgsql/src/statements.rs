@@ -9,7 +9,7 @@ use meridian_sql_types::variables::{Conflict, Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::{Locals, Typed, Visible};
-use super::spi::{Collected, Frame, Reader, Spi, Statement};
+use super::spi::{Collected, Frame, LoopSource, Reader, Spi, Statement};
 use super::trace::in_statement;
 
 /// The values after USING.
@@ -129,14 +129,18 @@ impl<S: Spi> Locals<'_, S> {
     }
 
     /// Begins a statement whose rows are read one by one.
-    pub(super) async fn open(
-        &self,
-        source: &Source,
-        of_loop: Option<Reader>,
-    ) -> SqlResult<(Fields, Rows<'static>)> {
+    pub(super) async fn open(&self, source: &Source) -> SqlResult<(Fields, Rows<'static>)> {
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query(self.spi)?;
-        let opened = self.spi.open(query, variables, of_loop).await;
+        let opened = self.spi.open(query, variables).await;
+        opened.map_err(|error| in_statement(error, query.text()))
+    }
+
+    /// The same for a loop.
+    pub(super) async fn open_loop(&self, source: &Source, reader: Reader) -> SqlResult<LoopSource> {
+        let ready = self.ready(source).await?;
+        let (query, variables) = ready.query(self.spi)?;
+        let opened = self.spi.open_loop(query, variables, reader).await;
         opened.map_err(|error| in_statement(error, query.text()))
     }
 

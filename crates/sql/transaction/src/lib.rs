@@ -68,7 +68,7 @@ pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission, 
 pub use self::layer::{covers_any, has_no_layers, listed_layers};
 pub use self::sorter::Sorter;
 pub use self::throttle::Throttle;
-pub use self::workspace::{Moment, Usage, Workspace};
+pub use self::workspace::{Moment, Pinned, Usage, Workspace};
 
 /// The first key, and the end, which is exclusive.
 type Span = (Bytes, Bytes);

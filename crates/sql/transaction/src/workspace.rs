@@ -4,6 +4,7 @@
 //! take a new snapshot for each statement, and any transaction of the store can make the commit.
 
 mod hidden;
+mod pinned;
 mod reads;
 mod sizes;
 mod traits;
@@ -24,6 +25,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
+pub use self::pinned::Pinned;
 pub use self::reads::Moment;
 use self::reads::{Sight, View};
 pub(crate) use self::sizes::{Growth, Size, Sizes, is_entry, is_row_key, store_limits};

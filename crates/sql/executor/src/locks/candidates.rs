@@ -6,16 +6,15 @@
 //! The *partners* of a row are the values that it has from unlocked inputs of its joins. A recheck
 //! joins the newest versions of the locked rows with these.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::channel::oneshot;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::catalog::{Catalog, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
-use meridian_sql_types::encoding::row::encode_columns;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
@@ -35,8 +34,8 @@ pub struct Noting {
     pub is_deferred: bool,
     /// How many partners each row of the plan has at its end.
     pub partners: usize,
-    /// Whether the reader needs the results, because a LIMIT lets rows move up.
-    pub keeps_results: bool,
+    /// Whether it can be [continued](super::continued) beyond its LIMIT.
+    pub continues: bool,
 }
 
 /// The keys of the rows of a locking query.
@@ -48,13 +47,16 @@ pub struct Candidates {
     /// For each row, the primary keys of its locked tables.
     keys: Vec<Row>,
     noting: Noting,
-    /// For each row, if the [`Noting`] asks for them.
+    /// For each row, if it is deferred and has any.
     partners: Vec<Row>,
-    results: Vec<Row>,
-    /// The query itself has locked the rows below this number.
-    first_unlocked: usize,
-    /// Further rows did not fit, or could not be told from these.
+    /// For each row, if they are beyond the LIMIT. The reader has the others.
+    results: Option<Vec<Row>>,
+    /// Further rows did not fit.
     is_cut: bool,
+    /// The count of a LIMIT that can be continued, and whether it has WITH TIES.
+    pub(super) limit: (usize, bool),
+    /// While the query pauses at that LIMIT: tells it how many further rows are wanted.
+    pub(super) resume: Option<oneshot::Sender<usize>>,
     held: Held,
 }
 
@@ -72,6 +74,11 @@ fn clause_of(mut plan: &Plan) -> Option<(&Plan, &[RowLock])> {
     }
 }
 
+/// Whether a plan ends with a locking clause that has a LIMIT.
+pub fn has_locking_limit(plan: &Plan) -> bool {
+    matches!(clause_of(plan), Some((Plan::Limit(_, limit), _)) if limit.count.is_some())
+}
+
 /// The primary key of a stored row.
 async fn primary_key(run: &ExecutionContext, table: &Table, stored: Bytes, env: &Env) -> SqlResult<Row> {
     let ids = table.primary().map(Index::column_ids).unwrap_or_default();
@@ -83,22 +90,42 @@ async fn primary_key(run: &ExecutionContext, table: &Table, stored: Bytes, env: 
 }
 
 impl Candidates {
-    fn new(input: &Plan, locks: &[RowLock], noting: Noting, held: Held) -> Self {
+    fn new(clause: usize, locks: &[RowLock], noting: Noting, held: Held) -> Self {
         let mut locks = locks.to_vec();
         for (position, value) in locks.iter_mut().flat_map(|lock| &mut lock.key).enumerate() {
             *value = Expr::column(position, value.ty);
         }
         Self {
-            clause: clause_id(input),
+            clause,
             locks,
             keys: Vec::new(),
             partners: Vec::new(),
-            results: Vec::new(),
+            results: None,
             noting,
-            first_unlocked: if noting.is_deferred { 0 } else { usize::MAX },
             is_cut: false,
+            limit: (usize::MAX, false),
+            resume: None,
             held,
         }
+    }
+
+    /// An empty one for the next part of the same query.
+    pub(super) fn following(&self, resume: oneshot::Sender<usize>, held: Held) -> Self {
+        let noting = Noting {
+            is_deferred: true,
+            ..self.noting
+        };
+        Self {
+            results: Some(Vec::new()),
+            resume: Some(resume),
+            ..Self::new(self.clause, &self.locks, noting, held)
+        }
+    }
+
+    /// Only the rows whose results the query has computed before it failed.
+    pub(super) fn with_results(mut self) -> Self {
+        self.keys.truncate(self.results.as_ref().map_or(0, Vec::len));
+        self
     }
 
     /// Counts the memory of a part of a row, unless that is too much.
@@ -118,82 +145,21 @@ impl Candidates {
     }
 
     /// Takes the partners from the next rows of the query.
-    fn keep(&mut self, rows: &mut [Row]) {
+    pub(super) fn keep(&mut self, rows: &mut [Row]) {
         for row in rows {
             let partners = row.split_off(row.len().saturating_sub(self.noting.partners));
-            // A query that has locked its rows needs their keys more than a refill.
-            if !self.is_deferred() && self.held.bytes() > MAX_BYTES / 2 {
-                continue;
-            }
-            if !partners.is_empty() && self.admits(&partners) {
+            if self.is_deferred() && !partners.is_empty() && self.admits(&partners) {
                 self.partners.push(partners);
             }
-            if self.noting.keeps_results && self.admits(row) {
-                self.results.push(row.clone());
+            if self.results.is_some() && self.admits(row) {
+                self.results.get_or_insert_default().push(row.clone());
             }
         }
     }
 
-    /// These candidates, followed by the others among the rows of the same query with a higher
-    /// LIMIT. Each of those rows has its result, `width` partners and its keys. A position does
-    /// not identify a row, since the order of the query need not be total. If ties have replaced
-    /// known rows, as many of the first others are left out, because they may be the ones that an
-    /// OFFSET has skipped before. So are the rows that SKIP LOCKED has passed.
-    pub fn extended(&self, rows: Vec<Row>, width: usize, mut held: Held) -> SqlResult<Self> {
-        let identity = |key: &[Datum], partners: &[Datum]| {
-            let (mut bytes, partners) = (Vec::new(), partners.iter().take(self.noting.partners));
-            encode_columns((1..).zip(key.iter().chain(partners)), &mut bytes);
-            bytes
-        };
-        let mut known: BTreeMap<Vec<u8>, usize> = BTreeMap::new();
-        for (number, key) in self.keys.iter().enumerate() {
-            *known.entry(identity(key, self.partners(number))).or_default() += 1;
-        }
-        let key_width: usize = self.locks.iter().map(|lock| lock.key.len()).sum();
-        let (mut others, has_passed_rows) = (Vec::new(), self.skips() && !self.is_deferred());
-        let mut is_cut = false;
-        for mut row in rows {
-            let key = row.split_off(row.len().saturating_sub(key_width));
-            let joined = row.split_off(row.len().saturating_sub(width));
-            match known.get_mut(&identity(&key, &joined)) {
-                Some(count) if *count > 0 => {
-                    *count -= 1;
-                    if has_passed_rows {
-                        others.clear();
-                    }
-                }
-                // Without their partners, any row with this key may be the known one.
-                Some(_) if width > self.noting.partners => is_cut = true,
-                _ if is_cut => {}
-                _ => others.push((key, joined, row)),
-            }
-        }
-        let (mut keys, mut partners) = (self.keys.clone(), self.partners.clone());
-        let mut results = self.results.clone();
-        partners.resize(keys.len(), Row::new());
-        results.resize(keys.len(), Row::new());
-        let left_out = match known.into_values().sum::<usize>() {
-            1.. if has_passed_rows => usize::MAX,
-            unseen => unseen,
-        };
-        for (key, joined, row) in others.into_iter().skip(left_out) {
-            keys.push(key);
-            partners.push(joined);
-            results.push(row);
-        }
-        for part in [&keys, &partners, &results] {
-            held.add_rows(part)?;
-        }
-        Ok(Self {
-            locks: self.locks.clone(),
-            keys,
-            partners,
-            results,
-            first_unlocked: self.first_unlocked.min(self.keys.len()),
-            is_cut,
-            held,
-            ..*self
-        })
+    /// The count of the query's LIMIT, and whether it has WITH TIES.
+    pub fn limit(&self) -> (usize, bool) {
+        self.limit
     }
 
     /// The partners of the row with this number.
@@ -203,7 +169,7 @@ impl Candidates {
 
     /// What the query has returned for it, if that is kept.
     pub fn result(&self, number: usize) -> Option<&Row> {
-        self.results.get(number)
+        self.results.as_ref()?.get(number)
     }
 
     /// The values of the primary keys, for each row. Without deferral, later rows may be missing.
@@ -220,10 +186,10 @@ impl Candidates {
     }
 
     /// Whether the row with this number was in a partition that is emptied or rewritten by now.
-    /// Deferral keeps only the partitions of the first candidates locked.
+    /// The locks on the partitions keep only other transactions from that.
     pub fn has_lost_partition(&self, number: usize, catalog: &Catalog) -> bool {
         let mut keys = self.locks.iter().zip(self.stored_keys(number));
-        number >= self.first_unlocked
+        self.is_deferred()
             && self.has_partitions()
             && keys.any(|(lock, key)| lock.table.is_partitioned() && catalog.located(&key).is_none())
     }
@@ -244,19 +210,14 @@ impl Candidates {
         self.noting.is_deferred
     }
 
-    /// The number of the first row that the query itself has not locked.
-    pub fn first_unlocked(&self) -> usize {
-        self.first_unlocked
-    }
-
-    /// Whether it has all rows, each with its result.
-    pub fn has_results(&self) -> bool {
-        !self.is_cut && self.results.len() == self.keys.len()
-    }
-
     /// Whether the later rows are missing.
     pub fn is_cut(&self) -> bool {
         self.is_cut
+    }
+
+    /// How many partners each row has.
+    pub fn partner_count(&self) -> usize {
+        self.noting.partners
     }
 
     /// Whether no table has NOWAIT or SKIP LOCKED.
@@ -290,13 +251,12 @@ impl Candidates {
         wanted: usize,
         env: &Arc<Env>,
     ) -> SqlResult<Vec<usize>> {
-        let enough = self.keys.len().min(first.saturating_add(wanted));
-        let mut taken = Vec::from_iter(first..enough.min(self.first_unlocked));
-        if self.first_unlocked < enough {
-            let rest = (first + taken.len(), wanted - taken.len());
-            taken.extend(self.lock_among(run, &self.keys, rest, env).await?);
+        match self.is_deferred() {
+            true => self.lock_among(run, &self.keys, (first, wanted), env).await,
+            false => Ok(Vec::from_iter(
+                first..self.keys.len().min(first.saturating_add(wanted)),
+            )),
         }
-        Ok(taken)
     }
 
     /// Locks the rows of a candidate where they were followed to, and returns their primary keys.
@@ -371,36 +331,21 @@ impl Candidates {
 
 impl ExecutionContext {
     /// Lets a plan that is about to start note its keys, if it ends with a locking clause.
-    pub fn note_candidates(&self, plan: &Plan, noting: Noting) {
-        *self.candidates.lock() = clause_of(plan)
-            .map(|(input, locks)| Box::new(Candidates::new(input, locks, noting, self.memory.hold())));
+    pub(super) fn note_candidates(&self, plan: &Plan, noting: Noting) {
+        let noted = |(input, locks)| Candidates::new(clause_id(input), locks, noting, self.memory.hold());
+        *self.candidates.lock() = clause_of(plan).map(noted).map(Box::new);
     }
 
-    /// What that plan has noted.
-    pub fn take_candidates(&self) -> Option<Box<Candidates>> {
-        self.candidates.lock().take()
-    }
-
-    /// Computes all rows of a query, and their keys if it ends with a locking clause. If that is
-    /// deferred, the rows are void if the keys are [cut](Candidates::is_cut).
-    pub async fn open_candidates(
-        &self,
-        plan: &Plan,
-        noting: Noting,
-        env: Arc<Env>,
-    ) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
-        self.note_candidates(plan, noting);
-        self.note_demand(plan, Demand::All);
-        let rows = self.rows(plan, env.clone()).map_ok(move |mut batch| {
-            if let Some(noted) = self.candidates.lock().as_mut() {
-                noted.keep(&mut batch);
-            }
-            batch
-        });
-        let rows = self.buffered(rows.boxed(), &env).await;
-        // After an error, the caller may need their memory for another plan.
-        let candidates = self.take_candidates();
-        Ok((rows?, candidates))
+    /// Notes the keys of the next rows. Returns `false` if the rows are void, because they have
+    /// neither locks nor room for their keys.
+    pub(super) fn note_keys(&self, rows: &[Row], locks: &[RowLock], env: &Env) -> SqlResult<bool> {
+        let key: Vec<Expr> = locks.iter().flat_map(|lock| &lock.key).cloned().collect();
+        let keys = rows.iter().map(|row| eval_all(&key, row, env));
+        let keys = keys.collect::<SqlResult<_>>()?;
+        Ok(self.candidates.lock().as_mut().is_none_or(|noted| {
+            noted.add(keys);
+            !noted.is_cut || !noted.is_deferred()
+        }))
     }
 
     /// Whether the LIMIT of a locking query lets it have no more than so many rows.
@@ -433,29 +378,25 @@ impl ExecutionContext {
     /// The operator of a locking clause.
     pub(crate) fn lock_rows<'a>(&'a self, input: &'a Plan, locks: &'a [RowLock], env: Arc<Env>) -> Rows<'a> {
         let demand = self.take_demand(input);
-        let is_deferred = (self.candidates.lock().as_ref())
+        let noting = (self.candidates.lock().as_ref())
             .filter(|noted| noted.clause == clause_id(input))
-            .map(|noted| noted.is_deferred());
-        let Some(is_deferred) = is_deferred else {
+            .map(|noted| noted.noting);
+        let Some(noting) = noting else {
             return self.lock_input(input, locks, demand, env);
         };
         produce(move |mut out| async move {
-            let mut rows = if is_deferred {
-                self.rows(input, env.clone())
-            } else {
-                self.lock_input(input, locks, demand, env.clone())
-            };
-            let key: Vec<Expr> = locks.iter().flat_map(|lock| &lock.key).cloned().collect();
-            while let Some(batch) = rows.try_next().await? {
-                let keys = batch.iter().map(|row| eval_all(&key, row, &env));
-                let keys = keys.collect::<SqlResult<_>>()?;
-                let is_cut = self.candidates.lock().as_mut().is_some_and(|noted| {
-                    noted.add(keys);
-                    noted.is_cut
-                });
-                if is_cut && is_deferred {
-                    break;
+            let mut rows = match input {
+                Plan::Limit(rows, limit) if noting.continues => {
+                    let locking = (noting.is_deferred, demand);
+                    return Box::pin(self.lock_continued((rows, limit), locks, locking, &env, &mut out))
+                        .await;
                 }
+                _ if noting.is_deferred => self.rows(input, env.clone()),
+                _ => self.lock_input(input, locks, demand, env.clone()),
+            };
+            while let Some(batch) = rows.try_next().await?
+                && self.note_keys(&batch, locks, &env)?
+            {
                 out.send(batch).await;
             }
             Ok(())

@@ -30,7 +30,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::loop_rows::LoopRows;
 use self::moves::Moves;
-pub(super) use self::plan::CursorPlan;
+pub(super) use self::plan::{CursorPlan, returns_locked_rows};
 pub(super) use self::routine::DefinerCall;
 pub(super) use self::rows::CountedRows;
 use self::rows::{CursorRows, Keeping, Source};
@@ -308,6 +308,7 @@ impl Cursors {
     fn settle(&self, name: &str, old: &Cursor, changes: &Changes, context: &Context) -> SqlResult<Cursor> {
         let mut rows = old.query.take_rows(name)?;
         rows.remember(old.position, changes)?;
+        rows.pad((0, changes.end()), Caller::Routine, None)?;
         let settled = rows.settled(Memory::of_session(context.memory.clone(), usize::MAX).hold());
         *old.query.rows.lock() = Some(rows);
         let query = CursorQuery {
@@ -362,7 +363,7 @@ impl Cursors {
         }
         let mut rows = query.take_rows(name)?;
         rows.start(context).await?;
-        if is_scrollable && query.locked.is_some() {
+        if rows.keeping == Keeping::All && query.locked.is_some() {
             rows.remember(position, &changes)?;
         }
         let moved = if let Some((first, last)) = position::forward(position - skipped, direction) {
@@ -375,6 +376,7 @@ impl Cursors {
             };
             rows.copy(first..=last.min(rows.count), result.as_deref_mut())?;
             rows.read((first, last), caller, result.as_deref_mut()).await?;
+            rows.pad((first, changes.end()), caller, result.as_deref_mut())?;
             if let Some(result) = result {
                 changes.apply(&mut result.rows, first - 1);
             }

@@ -11,7 +11,7 @@
 //! | updated by another one | *rechecks* it: evaluates the query for its newest version |
 //! | given a new primary key by another one | follows its pointers, locks it there, and does the same |
 //! | moved to another partition by another one | fails with 40001, or skips it under `SKIP LOCKED` |
-//! | updated, if a query with `SKIP LOCKED` cannot run twice | skips it |
+//! | updated, if the query has no recheck | skips it under `SKIP LOCKED`, or fails with 40001 |
 //!
 //! A claim depends on no later one, so undoing a fetch only takes its position back.
 //!
@@ -31,8 +31,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use meridian_sql_executor::{BATCH, Candidates, Effects, Noting, Rows};
-use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_executor::{
+    BATCH, Candidates, Demand, Effects, LockingQuery, Noting, Rows, has_locking_limit,
+};
+use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::Refusal;
@@ -57,9 +60,9 @@ pub(crate) struct LockedRows {
     workspace: Weak<Workspace>,
     /// The first epoch of the transaction's later writes.
     epoch: u64,
-    /// `None`: the query has locked all its rows, and no others can move up.
+    /// `None`: the query has locked all its rows, and no others can follow.
     origin: Option<Origin>,
-    /// Present if it has an origin and a LIMIT.
+    /// Present if it has rows beyond its LIMIT.
     refill: Option<Refill>,
     pub(super) prepared: Arc<Prepared>,
 }
@@ -72,10 +75,18 @@ type Changed = BTreeMap<usize, Option<Row>>;
 pub(super) struct Changes {
     /// By their numbers. `None`: it is skipped.
     pub(super) rows: BTreeMap<usize, Option<Row>>,
+    /// Whether rows beyond the LIMIT may follow the claimed ones.
+    pub(super) may_go_on: bool,
     _held: Option<Held>,
 }
 
 impl Changes {
+    /// The number after the last of them. The reader must add empty rows up to there, since those
+    /// beyond the LIMIT are only here.
+    pub(super) fn end(&self) -> usize {
+        self.rows.last_key_value().map_or(0, |(number, _)| number + 1)
+    }
+
     pub(super) fn skipped(&self) -> usize {
         self.rows.values().filter(|row| row.is_none()).count()
     }
@@ -102,39 +113,46 @@ impl LockedRows {
         first: Option<usize>,
     ) -> SqlResult<(Rows<'static>, Option<Arc<Self>>)> {
         let env = frame.enter(planned).await?;
-        let query = planned.properties.deferrable.as_ref();
-        let mut query = query.filter(|query| query.can_run_again(&env.catalog, workspace));
-        let mut is_deferred = false;
-        if let Some(first) = first.filter(|_| query.is_some_and(|query| !query.locks_first())) {
-            // If the reader takes all rows, the clause itself finds the free ones more cheaply.
-            if frame.run.is_limited_to(&planned.plan, first, &env).await? {
-                query = None;
-            } else {
-                is_deferred = frame.run.can_defer(&planned.plan, &env);
-            }
-        }
-        let (rows, candidates) = match query.filter(|query| is_deferred || query.is_limited()) {
-            Some(query) => Box::pin(open_noting(frame, planned, query, is_deferred, &env)).await?,
-            None => {
-                frame
-                    .run
-                    .open_candidates(&planned.plan, Noting::default(), env.clone())
-                    .await?
-            }
+        let origin = Origin::new(planned, frame, env, workspace);
+        // If the reader takes all rows, the clause itself finds the free ones more cheaply.
+        let in_parts = !origin.is_within(frame, planned, first).await?;
+        let may_defer = in_parts && first.is_some() && origin.can_defer();
+        let noting = Noting {
+            is_deferred: may_defer && frame.run.can_defer(&planned.plan, &origin.env),
+            partners: 0,
+            continues: in_parts && has_locking_limit(&planned.plan),
         };
-        let locked = candidates.map(Arc::<Candidates>::from).map(|candidates| {
-            let can_refill = query.is_some_and(|query| query.is_limited()) && candidates.has_results();
-            let query = query.filter(|_| candidates.is_deferred() || can_refill);
-            Self {
-                origin: query.map(|query| Origin::new(query.clone(), frame, env, workspace)),
-                refill: can_refill.then(|| Refill::new(candidates.clone(), 0)),
-                candidates,
-                workspace: Arc::downgrade(workspace),
-                epoch: workspace.begin_epoch(),
-                prepared: frame.prepared.clone(),
-            }
-        });
+        let (rows, candidates, query) = Box::pin(open_noting(frame, planned, noting, &origin)).await?;
+        let locked = candidates
+            .map(|candidates| Self::new(frame, candidates, origin, query, (0, workspace.begin_epoch())));
         Ok((rows, locked.map(Arc::new)))
+    }
+
+    /// The reader has skipped so many of the candidates, for the writes from this epoch on.
+    fn new(
+        frame: &Frame,
+        candidates: Candidates,
+        origin: Origin,
+        query: LockingQuery,
+        (skipped, epoch): (usize, u64),
+    ) -> Self {
+        let candidates = Arc::new(candidates);
+        let refill = query
+            .goes_on()
+            .then(|| Refill::new(candidates.clone(), query, skipped));
+        Self {
+            workspace: origin.workspace.clone(),
+            origin: Some(origin).filter(|_| candidates.is_deferred() || refill.is_some()),
+            candidates,
+            refill,
+            epoch,
+            prepared: frame.prepared.clone(),
+        }
+    }
+
+    /// Whether nothing can tell if the query computes rows that its reader does not need.
+    fn can_compute_ahead(&self) -> bool {
+        !self.candidates.limit().1 && self.origin.as_ref().is_some_and(Origin::is_pure)
     }
 
     /// Whether the query has left its locks to the fetches.
@@ -142,7 +160,7 @@ impl LockedRows {
         self.candidates.is_deferred()
     }
 
-    /// Whether a claim may take locks, if only for rows that move up.
+    /// Whether a claim may take locks, if only for rows beyond the LIMIT.
     pub(super) fn may_lock(&self) -> bool {
         self.origin.is_some()
     }
@@ -157,21 +175,29 @@ impl LockedRows {
         self.is_deferred() && self.belongs_to(workspace)
     }
 
-    /// Whether this claim would take locks.
+    /// Whether the query has locked its rows itself, in this transaction.
+    pub(super) fn has_locked_in(&self, workspace: &Arc<Workspace>) -> bool {
+        !self.is_deferred() && self.belongs_to(workspace)
+    }
+
+    /// Whether this claim may take locks.
     pub(super) async fn needs_locks(
         &self,
         frame: &Frame,
         host: &RoutineRuntime,
         (first, wanted): (usize, usize),
     ) -> SqlResult<bool> {
-        let is_refilled = |_: &&Refill| !self.is_deferred() && self.belongs_to(&host.workspace);
-        let Some(refill) = self.refill.as_ref().filter(is_refilled) else {
+        let Some(refill) = self
+            .refill
+            .as_ref()
+            .filter(|_| self.has_locked_in(&host.workspace))
+        else {
             return Ok(self.is_deferred_in(&host.workspace));
         };
-        let wanted = wanted.min(self.candidates.keys().len().saturating_sub(first));
-        let (next, mut claim) = (refill.after(first).1, Claim::new(self, frame, host));
-        let (skipped, end) = claim.among(&self.candidates, (next, wanted)).await?;
-        Ok(end - next - skipped.len() < wanted)
+        let (skipped, end) = Claim::new(self, frame, host)
+            .among(&self.candidates, (first, wanted))
+            .await?;
+        Ok(end - first - skipped.len() < wanted && refill.skipped_before(first) + skipped.len() > 0)
     }
 
     /// It does not after a replay, or once a procedure has ended its transaction.
@@ -198,11 +224,9 @@ impl LockedRows {
         if always_waits && self.is_deferred() && (passed == 0 || passed.is_power_of_two()) {
             let left = self.candidates.keys().len().saturating_sub(passed);
             let ahead = passed.max(1).min(left);
-            let (candidates, next) = match &self.refill {
-                Some(refill) => refill.after(passed),
-                None => (self.candidates.clone(), passed),
-            };
-            candidates.lock(&frame.run, next, ahead, &frame.env).await?;
+            self.candidates
+                .lock(&frame.run, passed, ahead, &frame.env)
+                .await?;
         }
         Ok(())
     }
@@ -216,14 +240,27 @@ impl LockedRows {
         part: (usize, usize),
     ) -> SqlResult<Changes> {
         let mut claim = Claim::new(self, frame, host);
-        let rows = match self.refill.as_ref().zip(self.origin.as_ref()) {
-            Some((refill, origin)) => Box::pin(refill.claim(&mut claim, origin, part)).await?,
-            None => claim.among(&self.candidates, part).await?.0,
+        let (rows, may_go_on) = match &self.refill {
+            Some(refill) => Box::pin(refill.claim(&mut claim, part)).await?,
+            None => (claim.among(&self.candidates, part).await?.0, false),
         };
         Ok(Changes {
             rows,
+            may_go_on,
             _held: Some(claim.held),
         })
+    }
+}
+
+/// The plan of a statement with the partners that the rechecks of a query need, and their number.
+fn plan_with(
+    frame: &Frame,
+    planned: &StatementPlan,
+    query: Option<&Deferrable>,
+) -> SqlResult<(Arc<Plan>, usize)> {
+    match query.and_then(|query| Some((query.with_partners()?, query.partners()))) {
+        Some((query, partners)) => Ok((planned.with_partners(frame, query)?, partners)),
+        None => Ok((planned.plan.clone(), 0)),
     }
 }
 
@@ -232,44 +269,43 @@ impl LockedRows {
 async fn open_noting(
     frame: &Frame,
     planned: &StatementPlan,
-    query: &Deferrable,
-    is_deferred: bool,
-    env: &Arc<Env>,
-) -> SqlResult<(Rows<'static>, Option<Box<Candidates>>)> {
-    let noting = query.noting(is_deferred);
-    let opening = async {
-        let plan = match query.with_partners() {
-            Some(query) => planned.with_partners(frame, query)?,
-            None => planned.plan.clone(),
+    noting: Noting,
+    origin: &Origin,
+) -> SqlResult<(Rows<'static>, Option<Candidates>, LockingQuery)> {
+    let env = &origin.env;
+    let open = |query: Option<Arc<Deferrable>>, is_deferred: bool| async move {
+        let (plan, partners) = plan_with(frame, planned, query.as_deref())?;
+        let run = Arc::new(match noting.continues {
+            true => frame.run.reading(origin.view.clone()),
+            false => frame.run.nested(),
+        });
+        run.note_demand(&plan, Demand::All);
+        let noting = Noting {
+            is_deferred,
+            partners,
+            ..noting
         };
-        frame.run.open_candidates(&plan, noting, env.clone()).await
+        let query = LockingQuery::new(run, plan, noting, env.clone());
+        let rows = frame.run.buffered(query.part(), env).await?;
+        SqlResult::Ok((rows, query.take_candidates(), query))
     };
-    match opening.await {
-        opened if !is_deferred => return opened,
-        Ok((rows, Some(candidates)))
-            if !candidates.is_cut() && !candidates.has_private_partition(&frame.run, env)? =>
-        {
-            return Ok((rows, Some(candidates)));
-        }
-        Ok(_) => {}
+    let query = origin.query.clone().filter(|query| {
+        noting.is_deferred || noting.continues && (query.has_certain_partners || origin.is_pure())
+    });
+    let may_fail = origin.is_pure() && query.as_ref().is_some_and(|query| query.partners() > 0);
+    match open(query, noting.is_deferred).await {
+        Ok((_, Some(found), _))
+            if found.is_deferred() && (found.is_cut() || found.has_private_partition(&frame.run, env)?) => {}
         // A partner is computed for every row, also if a CASE spares the query that.
-        Err(error) if noting.partners > 0 && may_be_avoidable(&error) => {
+        Err(error) if may_fail && may_be_avoidable(&error) => {
             tracing::debug!(
                 code = error.code,
                 "a query locks all its rows, because it fails with partners"
             );
         }
-        Err(error) => return Err(error),
+        opened => return opened,
     }
-    let noting = Noting {
-        keeps_results: noting.keeps_results,
-        ..Noting::default()
-    };
-    frame
-        .run
-        .nested()
-        .open_candidates(&planned.plan, noting, env.clone())
-        .await
+    open(None, false).await
 }
 
 /// Whether a plan that computes less may not have this error. The others are about the session, the
@@ -312,15 +348,14 @@ impl<'a> Claim<'a> {
     ) -> SqlResult<(Changed, usize)> {
         let (frame, count, mut rows) = (self.frame, candidates.keys().len(), Changed::new());
         if self.is_late() {
-            return Ok((rows, next.saturating_add(wanted).min(count)));
+            return Ok((rows, next.saturating_add(wanted).min(count).max(next)));
         }
         while wanted > 0 && next < count {
             let taken = candidates.lock(&frame.run, next, wanted, &frame.env).await?;
             let end = (taken.last().filter(|_| taken.len() == wanted)).map_or(count, |last| last + 1);
             let busy = (next..end).filter(|number| taken.binary_search(number).is_err());
             rows.extend(busy.map(|number| (number, None)));
-            let (own, others) = taken.split_at(taken.partition_point(|at| *at < candidates.first_unlocked()));
-            for numbers in own.chunks(BATCH).chain(others.chunks(BATCH)) {
+            for numbers in taken.chunks(BATCH) {
                 let changed = self.check(candidates, numbers).await?;
                 wanted -= numbers.len() - changed.values().filter(|row| row.is_none()).count();
                 rows.extend(changed);
@@ -330,16 +365,13 @@ impl<'a> Claim<'a> {
         Ok((rows, next))
     }
 
-    /// Finds what has become of candidates that are locked: all by the query, or all by claims.
+    /// Finds what has become of candidates that are locked.
     async fn check(&mut self, candidates: &Candidates, numbers: &[usize]) -> SqlResult<Changed> {
         let (locked, frame, host) = (self.locked, self.frame, self.host);
         let workspace = &host.workspace;
         let stored = |number: usize| candidates.stored_keys(number).map(move |key| (number, key));
         let (owners, old): (Vec<usize>, Vec<Bytes>) = numbers.iter().copied().flat_map(stored).unzip();
-        let was_unlocked = numbers
-            .first()
-            .is_some_and(|at| *at >= candidates.first_unlocked());
-        let origin = locked.origin.as_ref().filter(|_| was_unlocked);
+        let origin = locked.origin.as_ref().filter(|_| candidates.is_deferred());
         let may_differ = match origin {
             Some(origin) => origin.may_differ(workspace, &old).await?,
             None => false,
@@ -374,29 +406,38 @@ impl<'a> Claim<'a> {
             .iter()
             .zip(workspace.written_from(&keys, locked.epoch).await?);
         changes.extend(written.filter_map(|(number, is_written)| is_written.then_some((*number, None))));
-        let Some(origin) = origin.filter(|origin| may_differ || origin.query.has_effects) else {
+        let Some(origin) = origin.filter(|_| may_differ) else {
             return Ok(changes);
         };
-        let reader = origin.reader(workspace).await?;
+        let reader = origin.view.reader().await?;
         let before = reader.committed().get(old.clone(), false).await?;
         let now = workspace.committed().get(keys.clone(), false).await?;
         let tables = old.len() / numbers.len();
+        let query = origin.query.as_deref();
+        let query = query.filter(|query| query.partners() == candidates.partner_count());
+        let recheck = query.and_then(|query| query.recheck.as_ref());
         for (position, number) in numbers.iter().copied().enumerate() {
             let own = position * tables..(position + 1) * tables;
-            let has_result = !origin.query.has_effects && before[own.clone()] == now[own.clone()];
-            if has_result || changes.contains_key(&number) {
+            // No snapshot has the rows of a bulk load, and nobody else can change them.
+            let differs = |at: usize| before[at] != now[at] && !workspace.is_loaded(&old[at]);
+            if !own.clone().any(differs) || changes.contains_key(&number) {
                 continue;
             }
-            let is_deleted = own.clone().any(|at| now[at].is_none() && before[at].is_some());
+            let is_deleted = own.clone().any(|at| now[at].is_none() && differs(at));
             let moved = |at: usize| (keys[at] != old[at]).then_some((keys[at].clone(), now[at].clone()?));
             let moved: Vec<_> = own.map(moved).collect();
             let key = match is_deleted {
                 true => None,
                 false => Box::pin(candidates.lock_moved(&frame.run, number, moved, &frame.env)).await?,
             };
-            let row = match key {
-                Some(key) => Box::pin(origin.recheck(frame, host, &key, candidates.partners(number))).await?,
-                None => None,
+            let row = match (key, recheck) {
+                (Some(key), Some(recheck)) => {
+                    Box::pin(origin.recheck(frame, host, recheck, &key, candidates.partners(number))).await?
+                }
+                (Some(_), None) => {
+                    lost("A row has changed since the query began, which cannot evaluate it again.")?
+                }
+                (None, _) => None,
             };
             self.held.add_rows(row.as_slice())?;
             changes.insert(number, row);

@@ -188,6 +188,12 @@ impl OpenPortal {
         }
         if let Some(parts) = &mut self.parts {
             let first = parts.passed;
+            if has_ended && self.ready.is_empty() {
+                let further = parts.changes.end().saturating_sub(first);
+                let count = if limit > 0 { further.min(limit) } else { further };
+                rows.resize(count.max(rows.len()), Vec::new());
+                has_ended = count == further && !parts.changes.may_go_on;
+            }
             parts.passed += rows.len();
             parts.changes.apply(&mut rows, first);
         }

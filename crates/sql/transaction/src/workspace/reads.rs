@@ -37,7 +37,7 @@ pub(super) enum Sight {
 }
 
 /// The writes that a transaction had made at one time. They stay readable while this exists.
-pub struct Moment(Arc<Mark>);
+pub struct Moment(pub(super) Arc<Mark>);
 
 /// A read-only view of a transaction.
 pub(super) struct View {

@@ -766,7 +766,7 @@ async fn a_limit_takes_each_row_of_a_join_once() {
 }
 
 #[tokio::test]
-async fn a_limit_locks_first_if_a_refill_could_have_other_partners_or_fail() {
+async fn a_limit_locks_first_only_if_a_partner_beyond_it_could_fail() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(&format!("a: {CHILDREN}")).await;
     for join in [
@@ -782,11 +782,13 @@ async fn a_limit_locks_first_if_a_refill_could_have_other_partners_or_fail() {
             true => "WITH computed AS (SELECT id, id + 1 AS x FROM child)",
             false => "",
         };
+        let is_computed = join.contains("id + 1") || join.contains("computed");
+        let free = if is_computed { "3 4" } else { "1 2 3 4" };
         let script = format!(
             "
             a: BEGIN; DECLARE k CURSOR FOR {with} SELECT n, x IS NULL FROM t {join} \
                 ORDER BY t.id LIMIT 2 FOR UPDATE OF t
-            c: {FREE} => 3 4
+            c: {FREE} => {free}
             a: FETCH ALL k => 10|f 20|f
             a: COMMIT"
         );
@@ -806,7 +808,6 @@ async fn a_refill_does_not_fail_on_a_row_beyond_the_limit() {
     .await;
 }
 
-/// The index serves the low limit and a sort the higher one, and they order the ties differently.
 #[tokio::test]
 async fn a_refill_returns_no_row_that_the_offset_has_skipped() {
     read_committed(
@@ -1026,4 +1027,54 @@ async fn a_cursor_that_reads_a_bulk_load_again_loses_no_row() {
         a: FETCH ALL k => 10 20 30 40",
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_routine_skips_its_changes_of_the_rows_that_a_subquery_locks() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions
+        .run("a: INSERT INTO t SELECT generate_series(5, 13)")
+        .await;
+    for (query, expected) in [
+        (
+            "SELECT id FROM (TABLE t ORDER BY id FOR UPDATE) s WHERE id > 0",
+            "{10, 12, 13}",
+        ),
+        (
+            "SELECT id FROM (TABLE t ORDER BY id LIMIT 11 FOR UPDATE) s",
+            "{10, 12}",
+        ),
+    ] {
+        for rows in [query, "k"] {
+            let script = format!(
+                "a: BEGIN; DO $$ DECLARE k CURSOR FOR {query}; r record; got int[]; BEGIN \
+                    FOR r IN {rows} LOOP got := got || r.id; DELETE FROM t WHERE id = 11; END LOOP; \
+                    ASSERT got[10:] = '{expected}', got::text; END $$; ROLLBACK"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_loop_skips_the_rows_that_are_changed_when_its_transaction_ends() {
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        for (limit, expected) in [("", "{1, 3, 4}"), ("LIMIT 2", "{1, 3}")] {
+            let query = format!("SELECT id FROM t ORDER BY id {limit} FOR UPDATE");
+            for (before, rows, end) in [
+                ("", &*query, "COMMIT"),
+                ("", &*query, "ROLLBACK"),
+                ("", "k", "COMMIT"),
+                ("COMMIT;", &*query, "COMMIT"),
+            ] {
+                let script = format!(
+                    "a: DO $$ DECLARE k CURSOR FOR {query}; r record; got int[]; BEGIN {before} \
+                        FOR r IN {rows} LOOP got := got || r.id; \
+                        UPDATE t SET n = n WHERE id IN (r.id, 2); {end}; UPDATE t SET n = n; END LOOP; \
+                        ASSERT got = '{expected}', got::text; END $$"
+                );
+                sessions.run(&script).await;
+            }
+        }
+    }
 }

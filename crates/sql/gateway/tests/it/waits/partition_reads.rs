@@ -145,6 +145,23 @@ async fn a_cursor_keeps_the_partitions_of_its_later_rows() {
 }
 
 #[tokio::test]
+async fn a_limit_keeps_the_partitions_of_the_rows_beyond_it() {
+    for limit in ["LIMIT 2", "FETCH FIRST 2 ROWS WITH TIES"] {
+        let script = format!(
+            "{TABLES}
+            a: CREATE TABLE pruned PARTITION OF p FOR VALUES FROM (-9) TO (0)
+            a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM p WHERE id > 0 ORDER BY id {limit} FOR UPDATE
+            c: TRUNCATE pruned
+            b: TRUNCATE high => waits
+            a: DELETE FROM low WHERE id = 1; FETCH ALL k => 2 11
+            a: COMMIT
+            b resumes"
+        );
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn a_portal_locks_the_rows_of_each_part_and_all_their_partitions() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(TABLES).await;

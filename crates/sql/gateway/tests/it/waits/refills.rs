@@ -6,16 +6,31 @@ use super::script::{Sessions, connect, read_committed};
 const ROWS: &str = "
     a: INSERT INTO t SELECT i, 10 * i FROM generate_series(5, 200) i
     a: CREATE TABLE pair AS SELECT i / 2 AS id, i AS x FROM generate_series(2, 401) i
-    a: CREATE FUNCTION same(i int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN i; END'";
+    a: CREATE FUNCTION same(i int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN i; END'
+    a: CREATE SEQUENCE drawn; CREATE TABLE log (id int)
+    a: CREATE FUNCTION logged(i int) RETURNS int LANGUAGE plpgsql \
+        AS 'BEGIN INSERT INTO log VALUES (i); RETURN i; END'
+    a: CREATE FUNCTION looked(i int) RETURNS int LANGUAGE plpgsql \
+        AS 'BEGIN PERFORM FROM log; RETURN i; END'";
 
 /// Each returns 10, 20 and 30.
-const QUERIES: [&str; 5] = [
+const QUERIES: [&str; 8] = [
+    "SELECT n FROM t WHERE n > 0 ORDER BY id FETCH FIRST 3 ROWS WITH TIES FOR UPDATE",
+    "SELECT n FROM t WHERE n > 0 AND nextval('drawn') > 0 ORDER BY id LIMIT 3 FOR UPDATE",
+    "SELECT looked(n) FROM t WHERE n > 0 ORDER BY id LIMIT 3 FOR UPDATE",
     "SELECT same(n) FROM t WHERE n > 0 ORDER BY id LIMIT 3 FOR UPDATE",
     "SELECT n FROM t WHERE n > 0 ORDER BY id + random() / 2 LIMIT 3 FOR UPDATE",
     "SELECT n FROM t WHERE n > 0 ORDER BY id LIMIT (SELECT min(x) + 1 FROM pair) FOR UPDATE",
     "SELECT n FROM t WHERE n > 0 ORDER BY id OFFSET 0 LIMIT 3 FOR UPDATE SKIP LOCKED",
     "SELECT n FROM t JOIN (SELECT id, count(*) FROM pair GROUP BY id) s USING (id) \
         WHERE n > count ORDER BY id LIMIT 3 FOR UPDATE OF t",
+];
+
+/// So do these, but no row of them can be rechecked.
+const WITHOUT_RECHECK: [&str; 2] = [
+    "SELECT n FROM t WHERE EXISTS (SELECT FROM pair WHERE id = t.id FOR SHARE) ORDER BY id LIMIT 3 FOR UPDATE",
+    "SELECT s.n FROM t LEFT JOIN LATERAL (SELECT t.n + 0 * x AS n FROM pair WHERE x = 2) s ON true \
+        ORDER BY id LIMIT 3 FOR UPDATE OF t",
 ];
 
 #[tokio::test]
@@ -30,14 +45,16 @@ async fn later_rows_move_up_at_every_level() {
     ] {
         sessions.run(ROWS).await;
         let plain = "SELECT n FROM t ORDER BY id LIMIT 3 FOR UPDATE";
-        for query in QUERIES.into_iter().chain([plain]) {
+        for query in QUERIES.into_iter().chain(WITHOUT_RECHECK).chain([plain]) {
+            // PostgreSQL also locks the row that ends the ties.
+            let free = if query.contains("TIES") { 103 } else { 102 };
             let script = format!(
                 "
                 a: BEGIN {level}; DECLARE k CURSOR FOR {query}; FETCH k => 10
                 a: UPDATE t SET n = n WHERE id = 2 OR id BETWEEN 4 AND 100; INSERT INTO t VALUES (0, 5)
                 a: FETCH k => 30
                 a: FETCH ALL k => 1010
-                b: SELECT min(id) FROM (SELECT id FROM t WHERE id > 100 FOR UPDATE SKIP LOCKED) free => 102
+                b: SELECT min(id) FROM (SELECT id FROM t WHERE id IN (101, {free}) FOR UPDATE SKIP LOCKED) free => {free}
                 a: DELETE FROM t WHERE id = 0; COMMIT"
             );
             sessions.run(&script).await;
@@ -88,7 +105,8 @@ async fn a_volatile_function_in_a_condition_is_called_once_for_each_row() {
         a: CREATE FUNCTION counted(i int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN RETURN nextval('s') > 0; END $$
         a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM t WHERE counted(id) ORDER BY id LIMIT 2 FOR UPDATE
         a: DELETE FROM t WHERE id = 1; FETCH k => 2
-        a: MOVE ALL k; COMMIT; SELECT last_value <= 4 FROM s => t",
+        a: FETCH ALL k => 3
+        a: COMMIT; SELECT last_value <= 4 FROM s => t",
     )
     .await;
 }
@@ -116,7 +134,7 @@ async fn a_join_repeats_no_row_after_a_tie() {
                 ASSERT array_position(got, r.x) IS NULL, got::text; got := got || r.x; \
                 IF r.x = 2 THEN UPDATE t SET n = n WHERE id = 6; END IF; \
             END LOOP; \
-            ASSERT cardinality(got) >= 11 AND 12 <> ALL (got), got::text; END LOOP; END $$"
+            ASSERT cardinality(got) = 13 AND 12 <> ALL (got), got::text; END LOOP; END $$"
     );
     read_committed(&script).await;
 }
@@ -152,7 +170,10 @@ async fn later_rows_move_up_in_a_portal() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(ROWS).await;
     let mut client = connect(sessions.config()).await;
-    for query in QUERIES.into_iter().filter(|query| !query.contains("same")) {
+    for query in QUERIES
+        .into_iter()
+        .filter(|query| !query.contains("same") && !query.contains("looked"))
+    {
         let transaction = client.transaction().await.unwrap();
         let portal = transaction.bind(query, &[]).await.unwrap();
         let fetch = async |limit| {
@@ -177,6 +198,7 @@ async fn later_rows_move_up_in_the_loops_of_routines() {
             ("", query, "EXIT WHEN r.id = 0;"),
             ("", "k", ""),
             ("COMMIT;", "k", ""),
+            ("COMMIT;", query, ""),
         ] {
             let script = format!(
                 "a: DO $$ DECLARE k CURSOR FOR {query}; r record; got int[]; BEGIN {before} \
@@ -187,4 +209,149 @@ async fn later_rows_move_up_in_the_loops_of_routines() {
             sessions.run(&script).await;
         }
     }
+}
+
+#[tokio::test]
+async fn ties_are_those_of_the_last_row_that_counts() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let mut client = connect(sessions.config()).await;
+    let query = "SELECT id / 3 FROM t ORDER BY id / 3 FETCH FIRST 4 ROWS WITH TIES FOR UPDATE";
+    for (deleted, expected) in [
+        ("4", "0 0 1 1"),
+        ("3, 4", "0 0 1 2 2 2"),
+        ("3, 4, 5, 7", "0 0 2 2"),
+    ] {
+        let delete = format!("DELETE FROM t WHERE id IN ({deleted})");
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR {query}; {delete}; FETCH ALL k => {expected}
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+        for limit in [1, 2, 9] {
+            let transaction = client.transaction().await.unwrap();
+            let portal = transaction.bind(query, &[]).await.unwrap();
+            let mut rows = transaction.query_portal(&portal, 1).await.unwrap();
+            transaction.batch_execute(&delete).await.unwrap();
+            for _ in 0..7 {
+                rows.extend(transaction.query_portal(&portal, limit).await.unwrap());
+            }
+            let found = Vec::from_iter(rows.iter().map(|row| row.get::<_, i32>(0).to_string()));
+            assert_eq!(found.join(" "), expected, "{limit}");
+            transaction.rollback().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_function_that_writes_runs_once_for_each_row() {
+    let script = format!(
+        "{ROWS}
+        a: BEGIN; DECLARE k CURSOR FOR SELECT logged(id) FROM t ORDER BY id LIMIT 2 FOR UPDATE
+        a: DELETE FROM t WHERE id = 1; FETCH ALL k => 2 3
+        a: COMMIT; TABLE log ORDER BY id => 1 2 3"
+    );
+    read_committed(&script).await;
+}
+
+/// PostgreSQL returns the new row.
+#[tokio::test]
+async fn a_changed_row_beyond_the_limit_is_an_error_if_the_query_cannot_repeat_it() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(ROWS).await;
+    let writes = "SELECT logged(n) FROM t ORDER BY id LIMIT 3 FOR UPDATE";
+    for query in WITHOUT_RECHECK.into_iter().chain([writes]) {
+        let script = format!(
+            "
+            a: SET meridian.read_committed = on
+            a: BEGIN; DECLARE k CURSOR FOR {query}; DELETE FROM t WHERE id = 1
+            b: SET meridian.read_committed = on
+            b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 4
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => error 40001
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn later_rows_move_up_after_a_bulk_load() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    for from in [
+        "copy",
+        "t JOIN copy USING (id)",
+        "t WHERE (SELECT count(*) FROM copy WHERE id = t.id) = 1",
+    ] {
+        let table = from.split(' ').next().unwrap();
+        let script = format!(
+            "
+            a: BEGIN; CREATE TABLE copy AS TABLE t; SELECT count(*) FROM copy => 200
+            a: DECLARE k CURSOR FOR SELECT id FROM {from} ORDER BY id LIMIT 2 FOR UPDATE
+            b: DELETE FROM t WHERE id = 0; INSERT INTO pair VALUES (0)
+            a: DELETE FROM {table} WHERE id BETWEEN 2 AND 150; FETCH ALL k => 1 151
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// The query pauses before it has looked up most of its rows, and long before its last page.
+#[tokio::test]
+async fn a_later_row_comes_from_the_snapshot_of_the_query() {
+    read_committed(
+        "
+        a: INSERT INTO t SELECT i, i, i FROM generate_series(5, 5000) i
+        a: INSERT INTO child SELECT i, i FROM generate_series(1, 5000) i; ANALYZE
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id, (SELECT parent FROM child WHERE id = t.id) \
+            FROM t ORDER BY u LIMIT 2 FOR UPDATE
+        b: DELETE FROM child; DELETE FROM t WHERE id BETWEEN 2 AND 4990; INSERT INTO t VALUES (0, 0, 4000)
+        a: SELECT count(*) FROM child => 0
+        a: FETCH ALL k => 1|1 4991|4991",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn many_queries_can_pause_at_their_limits() {
+    let declare = |k| format!("DECLARE k{k} CURSOR FOR SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE;");
+    let all = String::from_iter((0..150).map(declare));
+    let script = format!(
+        "
+        a: INSERT INTO t SELECT generate_series(5, 5000)
+        a: BEGIN; {all} DELETE FROM t WHERE id < 3000; FETCH k0 => 3000
+        a: FETCH k149 => 3000
+        a: COMMIT"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn later_rows_move_up_behind_large_ones() {
+    read_committed(
+        "
+        a: INSERT INTO t SELECT generate_series(5, 50)
+        a: BEGIN ISOLATION LEVEL REPEATABLE READ
+        a: DECLARE k CURSOR FOR SELECT id, CASE WHEN id < 40 THEN repeat(id::text, 1 << 19) END \
+            FROM t ORDER BY id LIMIT 40 FOR UPDATE
+        a: DELETE FROM t WHERE id = 1; MOVE 39 k; FETCH ALL k => 41|NULL",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn later_rows_move_up_in_a_trigger_with_a_transition_table() {
+    read_committed(
+        "
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE got int[]; \
+            k CURSOR FOR SELECT t.id FROM t JOIN added ON parent = t.id ORDER BY 1 LIMIT 2 FOR UPDATE OF t; \
+            BEGIN FOR r IN k LOOP got := got || r.id; UPDATE t SET n = n WHERE id = 2; END LOOP; \
+            ASSERT got = '{1, 3}', got::text; RETURN NULL; END $$
+        a: CREATE TRIGGER f AFTER INSERT ON child REFERENCING NEW TABLE AS added EXECUTE FUNCTION f()
+        a: INSERT INTO child SELECT id, id FROM t",
+    )
+    .await;
 }

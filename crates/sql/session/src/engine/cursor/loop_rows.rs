@@ -43,30 +43,25 @@ impl LoopRows {
         Ok(())
     }
 
-    /// The rows that are unchanged when the loop fetches them, without their hidden columns. Once
-    /// `is_open` says that the transaction has ended, all of them. If the query is `limited`,
-    /// further rows follow in the place of the others.
+    /// The rows that are unchanged when the loop fetches them, without their hidden columns. If
+    /// the query is `limited`, further rows follow in the place of the others.
     pub(in crate::engine) fn unchanged(
         self,
         mut rows: Rows<'static>,
         limited: Option<Box<LoopQuery>>,
         demand: Demand,
-        is_open: impl Fn(&Arc<Workspace>) -> bool + Send + 'static,
     ) -> Rows<'static> {
         produce(move |mut out| async move {
-            let (width, mut own) = (self.width, Some(self));
+            let width = self.width;
             let (mut fetched, mut sent, mut skipped) = (Vec::new(), 0, 0);
             while let Some(batch) = rows.try_next().await? {
                 let mut batch = batch.into_iter();
                 while batch.len() > 0 {
                     let wanted = demand.after(sent).unwrap_or(usize::MAX);
                     let mut part: Vec<Row> = batch.by_ref().take(wanted - fetched.len()).collect();
-                    own = own.filter(|own| is_open(&own.workspace));
-                    if let Some(own) = &own {
-                        let count = part.len();
-                        own.skip_changed(&mut part).await?;
-                        skipped += count - part.len();
-                    }
+                    let count = part.len();
+                    self.skip_changed(&mut part).await?;
+                    skipped += count - part.len();
                     for mut row in part {
                         row.truncate(width);
                         fetched.push(row);
@@ -77,10 +72,8 @@ impl LoopRows {
                     }
                 }
             }
-            if let Some((own, query)) = own.zip(limited)
-                && let Some(mut further) = query.end(skipped, own.epoch)
-            {
-                while is_open(&own.workspace) {
+            if let Some(mut further) = limited.and_then(|query| query.end(skipped, self.epoch)) {
+                loop {
                     let wanted = demand.after(sent).unwrap_or(usize::MAX);
                     for mut row in Box::pin(further.take(wanted - fetched.len())).await? {
                         row.truncate(width);

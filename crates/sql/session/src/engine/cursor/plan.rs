@@ -99,6 +99,23 @@ impl CursorPlan {
     }
 }
 
+/// Whether a query returns the rows of a locking clause as they come, if only that of a subquery.
+pub(in crate::engine) fn returns_locked_rows(mut plan: &Plan) -> bool {
+    let mut is_filtered = false;
+    loop {
+        is_filtered |= matches!(plan, Plan::Filter(..));
+        plan = match plan {
+            Plan::Project(input, _)
+            | Plan::Filter(input, _)
+            | Plan::Barrier(input)
+            | Plan::With(_, input) => input,
+            // A filter moves below the clause, but not below its LIMIT.
+            Plan::Lock(input, _) => return !is_filtered || !matches!(**input, Plan::Limit(..)),
+            _ => return false,
+        };
+    }
+}
+
 pub(in crate::engine) fn check_declaration(declare: &ast::Declare, writes: bool) -> SqlResult<()> {
     if writes {
         return Err(SqlError::unsupported(

@@ -197,6 +197,30 @@ impl Spi {
         locked.claim(&frame, &host, (passed, wanted)).await
     }
 
+    /// The same, again while it is outdated if no enclosing statement would restart.
+    async fn claim_current(&self, locked: &LockedRows, part: (usize, usize)) -> SqlResult<Changes> {
+        if self.locks_by_statement() && Box::pin(self.needs_locks(locked, part)).await? {
+            return Box::pin(self.until_current(&locked.prepared, || self.claim(locked, part))).await;
+        }
+        self.claim(locked, part).await
+    }
+
+    /// Comes before a procedure ends its transaction. As in PostgreSQL, the cursors that have
+    /// locked their rows read the rest of them now, and so skip those that are changed by now.
+    pub(in crate::engine) async fn settle_cursors(&self) -> SqlResult<()> {
+        let host = self.level().host.clone();
+        for (name, cursor) in host.cursors.all() {
+            let locked = cursor.query.locked.as_ref();
+            if let Some(locked) = locked.filter(|locked| locked.has_locked_in(&host.workspace)) {
+                let changes = self.claim_current(locked, (cursor.position, usize::MAX)).await?;
+                let cursor = host.cursors.used(&name, Caller::Routine)?;
+                host.cursors
+                    .settle(&name, &cursor, &changes, &self.env()?.context)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Moves a cursor. Returns its columns, the rows unless it is MOVE, and their number.
     pub(crate) async fn fetch_rows(
         &self,
@@ -208,13 +232,7 @@ impl Spi {
         let cursor = cursors.used(name, Caller::Routine)?;
         let query = &cursor.query;
         let changes = match cursor.to_claim(direction) {
-            // No enclosing statement would restart.
-            Some((locked, part))
-                if self.locks_by_statement() && Box::pin(self.needs_locks(locked, part)).await? =>
-            {
-                Box::pin(self.until_current(&locked.prepared, || self.claim(locked, part))).await?
-            }
-            Some((locked, part)) => Box::pin(self.claim(locked, part)).await?,
+            Some((locked, part)) => Box::pin(self.claim_current(locked, part)).await?,
             None => Changes::default(),
         };
         let mut result = CountedRows::new(self.hold());

@@ -68,7 +68,7 @@ pub(super) struct CursorRows {
     pub(super) keeping: Keeping,
     /// How many columns are not hidden.
     pub(super) width: usize,
-    /// If it locks and may go back: what has become of the rows that it has passed.
+    /// If it locks and keeps all rows: what has become of the rows that it has passed.
     pub(super) changes: Changes,
 }
 
@@ -144,6 +144,21 @@ impl CursorRows {
             self.kept.fill(result)?;
             self.count = self.kept.rows.len();
             self.source = Source::Exhausted(None);
+        }
+        Ok(())
+    }
+
+    /// Adds empty rows up to so many, for changes to replace. Those from `first` on go into the
+    /// result.
+    pub(super) fn pad(
+        &mut self,
+        (first, count): (usize, usize),
+        caller: Caller,
+        mut result: Option<&mut CountedRows>,
+    ) -> SqlResult<()> {
+        while self.count < count {
+            let is_wanted = self.count + 1 >= first;
+            self.add(Row::new(), caller, result.as_deref_mut().filter(|_| is_wanted))?;
         }
         Ok(())
     }

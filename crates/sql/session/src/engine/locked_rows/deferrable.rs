@@ -5,20 +5,18 @@
 //! returns as hidden columns. NULLs stand for a row that an outer join has not found. Only a query
 //! that is read in parts is planned with partners, so they cost other statements nothing.
 //!
-//! A query with a LIMIT that must lock its rows first still defers the locks of those that move up.
+//! A query with a LIMIT that must lock its rows first still defers the locks of those beyond it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_sql_executor::Noting;
 use meridian_sql_ir::catalog::{Catalog, Routine, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::logical::{
-    ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, free_columns,
-    has_subquery, visit_deep,
+    ColumnId, ColumnSet, JoinKind, Limit, LockWait, Plan, Query, QueryColumn, RowLock, has_subquery,
+    visit_deep,
 };
-use meridian_sql_transaction::Workspace;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, Type};
 
@@ -26,14 +24,13 @@ use meridian_sql_types::{Datum, Oid, Type};
 pub(in crate::engine) struct Deferrable {
     /// `None`: it [skips](can_skip_changes) the rows that have changed.
     pub(super) recheck: Option<Recheck>,
-    /// The query, if it has partners or a LIMIT. Its rows end with the partners.
+    /// The query, if it has partners. Its rows end with them.
     query: Option<Query>,
-    is_limited: bool,
     /// Only the rows beyond its LIMIT can be deferred.
     locks_first: bool,
-    /// Whether its partners cannot fail, and are the same with a higher LIMIT.
-    has_certain_partners: bool,
-    /// Whether it matters how often its results are computed. Only rechecks then do that again.
+    /// Whether its partners cannot fail.
+    pub(super) has_certain_partners: bool,
+    /// Whether it matters how many of its rows are computed, and how often.
     pub(super) has_effects: bool,
     routines: Vec<Arc<Routine>>,
 }
@@ -80,7 +77,7 @@ impl Deferrable {
             None => return None,
         };
         let has_effects = has_effects && recheck.is_some();
-        let has_certain_partners = !is_limited || can_join_again(&query.plan, partners);
+        let has_certain_partners = !is_limited || are_given(&query.plan, partners);
         let locks_first =
             has_effects || !has_certain_partners || limit.is_some_and(|limit| !can_defer(limit, locks));
         if locks_first && !is_limited {
@@ -92,31 +89,25 @@ impl Deferrable {
                 routines.push(callee.routine.clone());
             }
         });
-        let query = (is_limited || !partners.is_empty()).then(|| Query {
+        let query = (!partners.is_empty()).then(|| Query {
             plan: query.plan.clone(),
             columns: [&query.columns[..], partners].concat(),
         });
-        let deferrable = Self {
+        Some(Self {
             recheck,
             query,
-            is_limited,
             locks_first,
             has_certain_partners,
             has_effects,
             routines,
-        };
-        // A refill evaluates the conditions and sort keys again, also for the known rows.
-        let acts = |node: &Expr| waits(node) || is_volatile_routine(node);
-        let repeats_effects = has_effects && has_node(&deferrable.with_limit(0)?.plan, acts);
-        (!repeats_effects).then_some(deferrable)
+        })
     }
 
-    /// Whether a fetch can run parts of it again. No routine may write, and the rows of a bulk load
-    /// are in no snapshot.
-    pub(super) fn can_run_again(&self, catalog: &Catalog, workspace: &Workspace) -> bool {
-        let may_write = |routine: &Arc<Routine>| catalog.observes_writes(routine);
-        let misses_loads = self.reads_again() && workspace.has_loads();
-        !misses_loads && !self.routines.iter().any(may_write)
+    /// Whether a routine of it may write.
+    pub(super) fn may_write(&self, catalog: &Catalog) -> bool {
+        self.routines
+            .iter()
+            .any(|routine| catalog.observes_writes(routine))
     }
 
     pub(super) fn locks_first(&self) -> bool {
@@ -125,9 +116,7 @@ impl Deferrable {
 
     /// How many copies of the query it keeps, and the plan with partners.
     pub(in crate::engine) fn copies(&self) -> usize {
-        usize::from(self.recheck.is_some())
-            + usize::from(self.query.is_some())
-            + usize::from(self.with_partners().is_some())
+        usize::from(self.recheck.is_some()) + 2 * usize::from(self.query.is_some())
     }
 
     /// How many partners a recheck needs.
@@ -135,45 +124,9 @@ impl Deferrable {
         self.recheck.as_ref().map_or(0, |recheck| recheck.partners.len())
     }
 
-    /// What its first run notes.
-    pub(super) fn noting(&self, is_deferred: bool) -> Noting {
-        Noting {
-            is_deferred,
-            partners: self.with_partners().map_or(0, |_| self.partners()),
-            keeps_results: self.is_limited,
-        }
-    }
-
-    /// The query for its first run, if that has partners.
+    /// The query with its partners, if it has any.
     pub(super) fn with_partners(&self) -> Option<&Query> {
-        (self.query.as_ref()).filter(|_| self.has_certain_partners && self.partners() > 0)
-    }
-
-    pub(super) fn is_limited(&self) -> bool {
-        self.is_limited
-    }
-
-    /// Whether a fetch may read tables in the snapshot of the query's beginning, other than to
-    /// compare locked rows.
-    pub(super) fn reads_again(&self) -> bool {
-        self.is_limited() || self.recheck.as_ref().is_some_and(|recheck| recheck.reads_tables)
-    }
-
-    /// The query for [further candidates](meridian_sql_executor::Candidates::extended).
-    pub(super) fn with_limit(&self, count: usize) -> Option<Query> {
-        let mut query = self.query.clone()?;
-        if self.has_effects {
-            query.columns.drain(..query.columns.len() - self.partners());
-        }
-        let mut query = without_locks(query);
-        if self.has_effects {
-            let mut used = query.columns.iter().map(|column| column.id).collect();
-            drop_unused(&mut query.plan, &mut used);
-        }
-        if let Plan::Limit(_, limit) = below_results(&mut query.plan) {
-            limit.count = Some(row_count(count));
-        }
-        Some(query)
+        self.query.as_ref()
     }
 }
 
@@ -185,7 +138,7 @@ impl Recheck {
             return None;
         };
         *clause = match *input {
-            Plan::Limit(rows, limit) if limit.with_ties.is_none() => *rows,
+            Plan::Limit(rows, _) => *rows,
             rows => rows,
         };
         let keys = locks.iter().flat_map(|lock| &lock.key).filter_map(Expr::as_var);
@@ -374,65 +327,22 @@ fn below_results(plan: &mut Plan) -> &mut Plan {
     }
 }
 
-/// The query with the keys of its locking clause as further columns, in the place of that clause.
-fn without_locks(mut query: Query) -> Query {
-    let clause = below_results(&mut query.plan);
-    if let Plan::Lock(input, locks) = clause.take() {
-        *clause = *input;
-        let column = |value: &Expr| Some(QueryColumn::new(value.as_var()?, String::new(), value.ty));
-        query
-            .columns
-            .extend(locks.iter().flat_map(|lock| &lock.key).filter_map(column));
-    }
-    query
-}
-
-/// Removes the computed columns above the joins that nothing uses. The optimizer would keep the
-/// volatile ones.
-fn drop_unused(plan: &mut Plan, used: &mut ColumnSet) {
-    if !matches!(plan, Plan::Project(..)) {
-        plan.exprs(&mut |expr| used.extend(free_columns(expr)));
-    }
-    with_stack(|| match plan {
-        Plan::Project(input, computed) => {
-            for (id, value) in computed.iter().rev() {
-                if used.contains(id) {
-                    used.extend(free_columns(value));
-                }
-            }
-            computed.retain(|(id, _)| used.contains(id));
-            drop_unused(input, used);
-            *plan = input.take().project(std::mem::take(computed));
-        }
-        Plan::Limit(input, _)
-        | Plan::Sort(input, _)
-        | Plan::Filter(input, _)
-        | Plan::Barrier(input)
-        | Plan::With(_, input) => drop_unused(input, used),
-        _ => {}
-    });
-}
-
 /// Whether the rows of a limit can be found without their locks. Under SKIP LOCKED, an OFFSET
 /// counts only free rows. The count must be known before the query runs, and a subquery may need
-/// its WITH queries.
+/// its WITH queries. A recheck may change which rows are ties.
 fn can_defer(limit: &Limit, locks: &[RowLock]) -> bool {
     !limit.count.as_ref().is_some_and(has_subquery)
+        && limit.with_ties.is_none()
         && (limit.offset.is_none() || locks.iter().all(|lock| lock.wait != LockWait::Skip))
 }
 
-/// Whether the joins of a query, if it has any, give the same rows and partners with a higher
-/// LIMIT. A refill recognizes a candidate by these. It cannot fall back to locking first either, so
-/// no partner may be computed, which could fail.
-fn can_join_again(plan: &Plan, partners: &[QueryColumn]) -> bool {
+/// Whether no partner is computed, and so could fail. A row beyond a LIMIT comes too late for
+/// falling back to the plan without partners.
+fn are_given(plan: &Plan, partners: &[QueryColumn]) -> bool {
     let is_given = |value: &Expr| matches!(value.kind, Kind::Var(_) | Kind::Const(_) | Kind::Param(_));
     let mut carried: ColumnSet = partners.iter().map(|column| column.id).collect();
-    let (mut has_join, mut limits, mut is_certain) = (false, 0, true);
+    let mut is_certain = true;
     plan.visit(&mut |operator| match operator {
-        Plan::Scan(..) | Plan::Cte(..) | Plan::Filter(..) | Plan::Sort(..) => {}
-        Plan::Barrier(_) | Plan::Lock(..) => {}
-        Plan::Join(_) => has_join = true,
-        Plan::Limit(..) => limits += 1,
         Plan::With(cte, _) => carried.extend(&cte.query.columns),
         Plan::Project(_, columns) => {
             for (id, value) in columns.iter().rev() {
@@ -442,23 +352,13 @@ fn can_join_again(plan: &Plan, partners: &[QueryColumn]) -> bool {
                 }
             }
         }
-        Plan::Values(rows, _) => is_certain &= rows.iter().flatten().all(is_given),
-        Plan::Functions(calls, _) | Plan::ProjectSet(_, calls) => {
-            is_certain &= calls
-                .iter()
-                .all(|rows| rows.call.own_volatility() == Volatility::Immutable);
+        Plan::Values(rows, ids) if ids.iter().any(|id| carried.contains(id)) => {
+            is_certain &= rows.iter().flatten().all(is_given);
         }
-        // Their results may depend on the order of their input, or are in no snapshot.
-        Plan::Aggregate(_)
-        | Plan::Window(..)
-        | Plan::Distinct(..)
-        | Plan::Set(_)
-        | Plan::Recursive(_)
-        | Plan::System(..)
-        | Plan::Input(_)
-        | Plan::Modify(_) => is_certain = false,
+        Plan::Set(_) | Plan::Recursive(_) => is_certain &= partners.is_empty(),
+        _ => {}
     });
-    !has_join || is_certain && limits == 1
+    is_certain
 }
 
 /// Whether a later statement can run the operators of a query again. A transition table may be gone

@@ -1,16 +1,14 @@
 //! A FOR loop streams its rows, and skips those that its body has changed. They do not count
-//! against a LIMIT, so it claims as many further ones at its end.
+//! against a LIMIT, so it claims further ones at its end.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use meridian_sql_executor::{Candidates, Noting};
+use meridian_sql_executor::{Demand, LockingQuery, Noting, Rows};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::SqlResult;
 
-use super::LockedRows;
 use super::origin::Origin;
-use super::refill::Refill;
+use super::{LockedRows, plan_with};
 use crate::engine::frame::Frame;
 use crate::engine::plans::StatementPlan;
 use crate::engine::routines::RoutineRuntime;
@@ -20,6 +18,7 @@ pub(crate) struct LoopQuery {
     frame: Frame,
     host: Arc<RoutineRuntime>,
     origin: Origin,
+    query: LockingQuery,
 }
 
 /// The rows beyond that LIMIT.
@@ -27,52 +26,57 @@ pub(in crate::engine) struct FurtherRows {
     frame: Frame,
     host: Arc<RoutineRuntime>,
     locked: LockedRows,
-    /// The numbers of those that the loop has yet to get.
-    places: Range<usize>,
+    /// The number of the next candidate.
+    next: usize,
 }
 
 impl LoopQuery {
-    /// Comes before the query starts.
-    pub(in crate::engine) async fn of(
+    /// Starts the query. The loop fetches as `demand` says. `may_stop`: it may end early, so it
+    /// locks few rows at a time.
+    pub(in crate::engine) async fn start(
         frame: &Frame,
         planned: &StatementPlan,
         host: Arc<RoutineRuntime>,
-    ) -> SqlResult<Option<Box<Self>>> {
-        let query = planned.properties.deferrable.as_ref();
-        let query = query.filter(|query| query.is_limited());
-        let Some(query) = query.filter(|query| query.can_run_again(&frame.env.catalog, &host.workspace))
-        else {
-            return Ok(None);
-        };
+        (demand, may_stop): (Demand, bool),
+    ) -> SqlResult<(Rows<'static>, Box<Self>)> {
         let env = frame.enter(planned).await?;
-        frame.run.note_candidates(&planned.plan, Noting::default());
-        Ok(Some(Box::new(Self {
-            origin: Origin::new(query.clone(), frame, env, &host.workspace),
-            frame: frame.clone(),
+        let origin = Origin::new(planned, frame, env, &host.workspace);
+        let continues = !origin.is_within(frame, planned, demand.after(0)).await?;
+        // It cannot fall back to another plan after its first rows.
+        let recheck = origin
+            .query
+            .as_deref()
+            .filter(|query| continues && query.has_certain_partners);
+        let (plan, partners) = plan_with(frame, planned, recheck)?;
+        let noting = Noting {
+            is_deferred: false,
+            partners,
+            continues,
+        };
+        if may_stop {
+            frame.run.note_demand(&plan, Demand::Loop);
+        }
+        let run = Arc::new(frame.run.reading(origin.view.clone()));
+        let query = LockingQuery::new(run, plan, noting, origin.env.clone());
+        let (rows, frame) = (query.part(), frame.clone());
+        let own = Self {
+            frame,
             host,
-        })))
+            origin,
+            query,
+        };
+        Ok((rows, Box::new(own)))
     }
 
     /// Comes after its last row. The loop has skipped so many, for its writes from this epoch on.
     pub(in crate::engine) fn end(self, skipped: usize, epoch: u64) -> Option<FurtherRows> {
-        let Self { frame, host, origin } = self;
-        let candidates = Arc::<Candidates>::from(frame.run.take_candidates()?);
-        if skipped == 0 || candidates.is_cut() {
-            return None;
-        }
-        let locked = LockedRows {
-            origin: Some(origin),
-            refill: Some(Refill::new(candidates.clone(), candidates.keys().len())),
-            candidates,
-            workspace: Arc::downgrade(&host.workspace),
-            epoch,
-            prepared: frame.prepared.clone(),
-        };
+        let candidates = self.query.take_candidates().filter(|_| skipped > 0)?;
+        let locked = LockedRows::new(&self.frame, candidates, self.origin, self.query, (skipped, epoch));
         Some(FurtherRows {
-            frame,
-            host,
+            next: locked.candidates.keys().len(),
+            frame: self.frame,
+            host: self.host,
             locked,
-            places: 0..skipped,
         })
     }
 }
@@ -80,9 +84,11 @@ impl LoopQuery {
 impl FurtherRows {
     /// Locks and returns so many rows, or fewer if they are the last.
     pub(in crate::engine) async fn take(&mut self, wanted: usize) -> SqlResult<Vec<Row>> {
-        let part = (self.places.start, wanted.min(self.places.len()));
-        let changes = self.locked.claim(&self.frame, &self.host, part).await?;
-        self.places.start += part.1;
+        let changes = self
+            .locked
+            .claim(&self.frame, &self.host, (self.next, wanted))
+            .await?;
+        self.next = self.next.max(changes.end());
         Ok(changes.rows.into_values().flatten().collect())
     }
 }

@@ -1,7 +1,7 @@
 //! A locking query as it began: what others have done to its rows since, and what it returns now.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -12,25 +12,26 @@ use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_ir::plan;
 use meridian_sql_ir::store::Validation;
-use meridian_sql_transaction::{Moment, Workspace};
+use meridian_sql_transaction::{Pinned, Workspace};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use super::deferrable::{Deferrable, LockedScan};
+use super::deferrable::{Deferrable, LockedScan, Recheck};
 use crate::engine::frame::Frame;
+use crate::engine::plans::StatementPlan;
 use crate::engine::routines::RoutineRuntime;
 
 pub(super) struct Origin {
-    pub(super) query: Arc<Deferrable>,
-    env: Arc<Env>,
+    /// `None`: no row of it can be evaluated again.
+    pub(super) query: Option<Arc<Deferrable>>,
+    pub(super) workspace: Weak<Workspace>,
+    pub(super) env: Arc<Env>,
     search_path: Arc<[Oid]>,
     snapshot: u64,
-    /// The transaction's own writes by then, if the query [reads again](Deferrable::reads_again).
-    moment: Option<Moment>,
+    /// What the transaction has seen then.
+    pub(super) view: Arc<Pinned>,
     /// Whether a row can be followed to a new primary key. That needs the pointers of all nodes.
     can_follow: bool,
-    /// Reads that snapshot, once the transaction has left it.
-    reader: OnceLock<Arc<Workspace>>,
     /// The plan of all rechecks.
     plan: OnceLock<Arc<plan::Plan>>,
 }
@@ -49,40 +50,51 @@ fn range_of(key: &Bytes) -> (Bytes, Bytes) {
 }
 
 impl Origin {
-    pub(super) fn new(query: Arc<Deferrable>, frame: &Frame, env: Arc<Env>, workspace: &Workspace) -> Self {
+    pub(super) fn new(
+        planned: &StatementPlan,
+        frame: &Frame,
+        env: Arc<Env>,
+        workspace: &Arc<Workspace>,
+    ) -> Self {
         Self {
-            moment: query.reads_again().then(|| workspace.moment()),
-            query,
+            query: planned.properties.deferrable.clone(),
+            workspace: Arc::downgrade(workspace),
+            view: workspace.pin(),
             env,
             search_path: frame.search_path.clone(),
             snapshot: frame.run.locking.since,
             can_follow: Feature::RowIdentity.is_enabled(&*frame.run.txn),
-            reader: OnceLock::new(),
             plan: OnceLock::new(),
         }
     }
 
-    /// Whether the transaction still has the snapshot of the query.
-    fn is_present(&self, workspace: &Workspace) -> bool {
-        workspace.snapshot().is_none_or(|now| now == self.snapshot)
+    /// Whether the query may leave all its locks to the fetches.
+    pub(super) fn can_defer(&self) -> bool {
+        self.is_pure() && self.query.as_ref().is_some_and(|query| !query.locks_first())
     }
 
-    /// A transaction with the snapshot of the query.
-    pub(super) async fn reader<'a>(&'a self, workspace: &'a Arc<Workspace>) -> SqlResult<&'a Arc<Workspace>> {
-        if self.is_present(workspace) {
-            return Ok(workspace);
+    /// Whether nothing can tell how many rows it computes, and how often.
+    pub(super) fn is_pure(&self) -> bool {
+        (self.query.as_ref()).is_some_and(|query| !query.has_effects && !query.may_write(&self.env.catalog))
+    }
+
+    /// Whether it is known that a reader which takes so many rows at once gets all.
+    pub(super) async fn is_within(
+        &self,
+        frame: &Frame,
+        planned: &StatementPlan,
+        first: Option<usize>,
+    ) -> SqlResult<bool> {
+        match first.filter(|_| self.can_defer()) {
+            Some(first) => frame.run.is_limited_to(&planned.plan, first, &self.env).await,
+            None => Ok(false),
         }
-        if let Some(reader) = self.reader.get() {
-            return Ok(reader);
-        }
-        let reader = workspace.begin_reader(self.snapshot).await?;
-        Ok(self.reader.get_or_init(|| reader))
     }
 
     /// Whether others may have written one of these rows since the query began. Their values do not
     /// tell, since a row that has moved may have left its key to an equal one.
     pub(super) async fn may_differ(&self, workspace: &Workspace, keys: &[Bytes]) -> SqlResult<bool> {
-        Ok(!self.is_present(workspace)
+        Ok(self.view.left_snapshot().is_some()
             && (!self.can_follow || self.has_writes(workspace, keys, range_of).await?))
     }
 
@@ -124,10 +136,10 @@ impl Origin {
     }
 
     /// Changes the key of a row into its last one.
-    pub(super) async fn follow(&self, workspace: &Arc<Workspace>, key: &mut Bytes) -> SqlResult<Trail> {
+    pub(super) async fn follow(&self, workspace: &Workspace, key: &mut Bytes) -> SqlResult<Trail> {
         let mut range = Move::range(key, 0);
         while let Some(pointer) = self.first_write(workspace, vec![range.clone()]).await? {
-            let reader = self.reader(workspace).await?;
+            let reader = self.view.reader().await?;
             if reader.first_in_layer(&[range_of(&pointer)]).await?.is_some() {
                 // The query has seen this move.
                 range.0 = prefix_end(&pointer);
@@ -146,49 +158,15 @@ impl Origin {
         Ok(Trail::Found)
     }
 
-    /// A frame inside that of a fetch, with the environment of the query. If the query reads again,
-    /// its scans see what they saw at first.
-    async fn frame(&self, fetching: &Frame, workspace: &Arc<Workspace>) -> SqlResult<Frame> {
-        let run = match &self.moment {
-            Some(moment) => fetching
-                .run
-                .reading(self.reader(workspace).await?.view_at(moment)),
-            None => fetching.run.nested(),
-        };
-        Ok(Frame {
-            run: Arc::new(run),
-            env: self.env.clone(),
-            search_path: self.search_path.clone(),
-            ..fetching.clone()
-        })
-    }
-
-    /// The rows of the query with another LIMIT, and with their partners and keys.
-    pub(super) async fn first_rows(
-        &self,
-        fetching: &Frame,
-        host: &RoutineRuntime,
-        count: usize,
-    ) -> SqlResult<Vec<Row>> {
-        let query = self.query.with_limit(count);
-        let query = query.ok_or_else(|| SqlError::internal("a query without LIMIT has no further rows"))?;
-        let frame = self.frame(fetching, &host.workspace).await?;
-        let (plan, _) = frame.optimize(query)?;
-        let _kept = host.keep_catalogs();
-        frame.run.rows(&plan, frame.env.clone()).try_concat().await
-    }
-
     /// What the query returns for these partners, and the newest rows with these primary keys.
     pub(super) async fn recheck(
         &self,
         fetching: &Frame,
         host: &RoutineRuntime,
+        recheck: &Recheck,
         mut keys: &[Datum],
         partners: &[Datum],
     ) -> SqlResult<Option<Row>> {
-        let Some(recheck) = &self.query.recheck else {
-            return Ok(None);
-        };
         let mut params = partners.to_vec();
         for scan in &recheck.locked {
             let key = keys.split_off(..scan.key.len()).unwrap_or_default();
@@ -202,7 +180,11 @@ impl Origin {
             params.extend(row);
         }
         params.extend_from_slice(&self.env.params);
-        let mut frame = self.frame(fetching, &host.workspace).await?;
+        let mut frame = Frame {
+            run: Arc::new(fetching.run.reading(self.view.clone())),
+            search_path: self.search_path.clone(),
+            ..fetching.clone()
+        };
         let plan = match self.plan.get() {
             Some(plan) => plan,
             None => {

@@ -1,122 +1,158 @@
-//! A skipped row does not count against a LIMIT, so the following ones move up.
+//! A skipped row does not count against a LIMIT, so further ones follow the rows of the reader.
 //!
-//! The reader has one row for each of the first candidates, and a claim replaces those whose place
-//! a later candidate takes. When none is left, the query runs again with a higher limit.
+//! They come from the query itself, which has paused at its LIMIT. A claim returns them as changes
+//! of the rows with the next numbers.
 
 use std::sync::Arc;
 
-use meridian_sql_executor::Candidates;
+use meridian_sql_executor::{BATCH, Candidates, LockingQuery};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::Refusal;
 use parking_lot::Mutex;
 
-use super::origin::Origin;
-use super::{Changed, Claim, may_be_avoidable};
+use super::{Changed, Claim};
 
-/// The least number of candidates that a further run asks for.
+/// The least number of further rows to compute, if nothing can tell that some are not needed.
 const MIN_FURTHER: usize = 32;
 
 pub(super) struct Refill(Mutex<State>);
 
 struct State {
-    /// They only ever get further ones at their end.
-    candidates: Arc<Candidates>,
-    /// The number of the first one that the reader can get.
-    start: usize,
-    /// The LIMIT of the last further run.
-    asked: usize,
-    /// No further run would find others.
-    is_complete: bool,
-    /// For each claimed row, its candidate's number. Those beyond the reader's position are void.
-    taken: Vec<usize>,
+    /// The candidates of each part, with the number of the first.
+    parts: Vec<(usize, Arc<Candidates>)>,
+    /// A claim takes it out to compute a part. After a cancellation it stays lost.
+    query: Option<LockingQuery>,
+    /// The numbers of the skipped candidates. Those from the reader's position on are void.
+    skipped: Vec<usize>,
+    /// The position of the last claim during which the query has written or locked.
+    acted_at: Option<usize>,
+}
+
+impl State {
+    /// The number after the last known candidate.
+    fn end(&self) -> usize {
+        self.parts
+            .last()
+            .map_or(0, |(start, part)| start + part.keys().len())
+    }
+
+    /// The part that has the candidate with this number.
+    fn part_of(&self, number: usize) -> Option<(usize, Arc<Candidates>)> {
+        let after = self.parts.partition_point(|(start, _)| *start <= number);
+        self.parts[..after]
+            .last()
+            .filter(|_| number < self.end())
+            .cloned()
+    }
+
+    fn goes_on(&self) -> bool {
+        self.query.as_ref().is_none_or(LockingQuery::goes_on)
+    }
 }
 
 impl Refill {
-    pub(super) fn new(candidates: Arc<Candidates>, start: usize) -> Self {
+    /// `skipped`: how many of the first candidates the reader has skipped without a claim.
+    pub(super) fn new(first: Arc<Candidates>, query: LockingQuery, skipped: usize) -> Self {
         Self(Mutex::new(State {
-            candidates,
-            start,
-            asked: 0,
-            is_complete: false,
-            taken: Vec::new(),
+            parts: vec![(0, first)],
+            query: Some(query),
+            skipped: Vec::from_iter(0..skipped),
+            acted_at: None,
         }))
     }
 
-    /// The candidates, and the number of the next one for a reader that has passed so many rows.
-    pub(super) fn after(&self, passed: usize) -> (Arc<Candidates>, usize) {
-        let state = self.0.lock();
-        let last = state.taken.iter().take(passed).next_back();
-        (
-            state.candidates.clone(),
-            last.map_or(state.start, |last| last + 1),
-        )
+    /// How many candidates before this number are skipped.
+    pub(super) fn skipped_before(&self, number: usize) -> usize {
+        self.0.lock().skipped.partition_point(|skipped| *skipped < number)
     }
 
-    /// Finds candidates for `wanted` rows of the reader, from the number `first` on.
+    /// Claims candidates from the number `first` on, until `wanted` remain. Also returns whether
+    /// further ones may follow those of the query's first part.
     pub(super) async fn claim(
         &self,
         claim: &mut Claim<'_>,
-        origin: &Origin,
-        (first, wanted): (usize, usize),
-    ) -> SqlResult<Changed> {
-        let count = claim.locked.candidates.keys().len();
-        let wanted = wanted.min(count.saturating_sub(first));
-        let (mut candidates, mut next) = self.after(first);
-        let (mut rows, mut taken) = (Changed::new(), Vec::new());
-        loop {
-            let (mut changed, end) = claim.among(&candidates, (next, wanted - taken.len())).await?;
-            for number in next..end {
-                let place = first + taken.len();
+        (first, mut wanted): (usize, usize),
+    ) -> SqlResult<(Changed, bool)> {
+        // A claim comes again after its statement was undone, and the query cannot repeat a row.
+        if self.0.lock().acted_at.is_some_and(|at| at >= first) {
+            return Err(Refusal::Outdated.error().detail(
+                "A row has changed since the query began, and the query cannot repeat its writes or locks.",
+            ));
+        }
+        let (limit, has_ties) = claim.locked.candidates.limit();
+        let earlier = self.skipped_before(first);
+        let (mut rows, mut skipped, mut next) = (Changed::new(), Vec::new(), first);
+        let left = |next: usize, skipped: usize| limit.saturating_sub(next - earlier - skipped);
+        while wanted > 0 {
+            let left = left(next, skipped.len());
+            let Some((start, part)) = self.0.lock().part_of(next) else {
+                if left == 0 || claim.is_late() || !self.0.lock().goes_on() {
+                    break;
+                }
+                self.extend(claim, first, left.min(wanted)).await?;
+                continue;
+            };
+            // A part ends with all ties of its last row, so it counts as a whole.
+            let allowed = match has_ties && (left > 0 || next > start) {
+                true => wanted,
+                false => left.min(wanted),
+            };
+            if allowed == 0 {
+                break;
+            }
+            let (mut changed, end) = claim.among(&part, (next - start, allowed)).await?;
+            for number in next - start..end {
                 match changed.remove(&number) {
-                    Some(None) => continue,
-                    Some(rechecked) => _ = rows.insert(place, rechecked),
-                    None if number == place => {}
+                    Some(None) => {
+                        skipped.push(start + number);
+                        continue;
+                    }
+                    Some(rechecked) => _ = rows.insert(start + number, rechecked),
+                    None if start == 0 => {}
                     None => {
-                        let row = candidates.result(number).cloned();
+                        let row = part.result(number).cloned();
                         claim.held.add_rows(row.as_slice())?;
-                        rows.insert(place, row);
+                        rows.insert(start + number, row);
                     }
                 }
-                taken.push(number);
+                wanted -= 1;
             }
-            if taken.len() == wanted {
-                break;
-            }
-            if claim.is_late() || self.0.lock().is_complete {
-                rows.extend((first + taken.len()..count).map(|place| (place, None)));
-                break;
-            }
-            let missing = wanted - taken.len();
-            (candidates, next) = (self.extend(&candidates, missing, claim, origin).await?, end);
+            next = start + end;
         }
         let mut state = self.0.lock();
-        state.taken.truncate(first);
-        state.taken.append(&mut taken);
-        Ok(rows)
+        let end = state.end();
+        // The reader may have places for the other candidates, from a claim that was undone.
+        let others = (next..end).filter(|_| wanted > 0);
+        rows.extend(skipped.iter().copied().chain(others).map(|number| (number, None)));
+        state.skipped.truncate(earlier);
+        state.skipped.extend(&skipped);
+        let has_room = left(next, skipped.len()) > 0 || has_ties && next < end;
+        Ok((rows, wanted == 0 && has_room && !state.skipped.is_empty()))
     }
 
-    async fn extend(
-        &self,
-        known: &Candidates,
-        missing: usize,
-        claim: &Claim<'_>,
-        origin: &Origin,
-    ) -> SqlResult<Arc<Candidates>> {
-        let passed = known.keys().len().max(self.0.lock().asked);
-        let (frame, mut count) = (claim.frame, 2 * passed + MIN_FURTHER);
-        let rows = match origin.first_rows(frame, claim.host, count).await {
-            // The cause may be a row that the LIMIT never reaches.
-            Err(error) if may_be_avoidable(&error) => {
-                tracing::debug!(code = error.code, "a LIMIT is refilled without spare rows");
-                count = passed + missing;
-                origin.first_rows(frame, claim.host, count).await?
-            }
-            rows => rows?,
+    /// Computes a further part for a claim from the number `first` on.
+    async fn extend(&self, claim: &Claim<'_>, first: usize, missing: usize) -> SqlResult<()> {
+        let (query, known) = {
+            let mut state = self.0.lock();
+            (state.query.take(), state.end())
         };
-        let is_complete = rows.len() < count;
-        let candidates = Arc::new(known.extended(rows, origin.query.partners(), frame.run.memory.hold())?);
-        let is_complete = is_complete || candidates.is_cut();
+        let lost = "An earlier fetch has ended before its query could find further rows.";
+        let mut query = query.ok_or_else(|| Refusal::Outdated.error().detail(lost))?;
+        let count = match claim.locked.can_compute_ahead() {
+            true => missing.max(known.clamp(MIN_FURTHER, BATCH)),
+            false => missing,
+        };
+        let scope = &claim.frame.run.transaction;
+        let marks = || (scope.written.mark(), scope.held.mark(), scope.held.is_outdated());
+        let (before, _kept) = (marks(), claim.host.keep_catalogs());
+        let part = query.further(count.min(BATCH)).await;
         let mut state = self.0.lock();
-        (state.candidates, state.asked, state.is_complete) = (candidates.clone(), count, is_complete);
-        Ok(candidates)
+        state.query = Some(query);
+        if marks() != before {
+            state.acted_at = Some(first);
+        }
+        let part = part?.filter(|part| !part.keys().is_empty());
+        state.parts.extend(part.map(|part| (known, Arc::new(part))));
+        Ok(())
     }
 }

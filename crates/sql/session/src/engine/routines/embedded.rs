@@ -15,6 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
 
 use super::spi::Present;
+use crate::engine::cursor::returns_locked_rows;
 use crate::engine::describe::fields_of;
 use crate::engine::frame::Frame;
 use crate::engine::plans::{Destination, Plannable, StatementPlan, Validity, Variants};
@@ -26,6 +27,8 @@ use crate::syntax;
 pub(crate) struct Embedded {
     pub(in crate::engine) prepared: Arc<Prepared>,
     pub(in crate::engine) is_for_cursor: AtomicBool,
+    /// If it returns locked rows, a loop needs the plan of a cursor, which also has their keys.
+    pub(super) is_for_loop: AtomicBool,
     planned: Mutex<Variants<Planned>>,
 }
 
@@ -47,6 +50,7 @@ pub(super) struct Bound {
     /// The variable for each parameter.
     variables: Vec<(usize, Shape)>,
     pub(super) shapes: Vec<Shape>,
+    returns_locked_rows: bool,
 }
 
 impl plpgsql::Statement for Embedded {
@@ -89,6 +93,7 @@ impl Embedded {
         Self {
             prepared: syntax::undescribed(statement),
             is_for_cursor: AtomicBool::new(false),
+            is_for_loop: AtomicBool::new(false),
             planned: Mutex::default(),
         }
     }
@@ -119,13 +124,14 @@ impl Embedded {
         variables: &dyn Variables,
         first: &Catalog,
     ) -> SqlResult<Arc<Planned>> {
-        let to = match self.is_for_cursor.load(Ordering::Relaxed) {
-            true => Destination::RoutineCursor,
-            false => Destination::Routine,
-        };
         let catalog = frame.env.catalog.clone();
         let planning = Box::pin(async {
             let bound = capture(&mut frame, body, variables, first)?;
+            let needs_keys = bound.returns_locked_rows && self.is_for_loop.load(Ordering::Relaxed);
+            let to = match needs_keys || self.is_for_cursor.load(Ordering::Relaxed) {
+                true => Destination::RoutineCursor,
+                false => Destination::Routine,
+            };
             SqlResult::Ok((bound, frame.plan(self.text(), body, to).await?))
         });
         let (planned, basis) = Basis::of(&catalog, planning).await;
@@ -236,6 +242,7 @@ pub(super) fn capture(
     let query = body.bind(&mut binder);
     let query = query.inspect_err(|_| note_relations(&frame.run, &frame.env, body, &binder.uses))?;
     let bound = Bound {
+        returns_locked_rows: returns_locked_rows(&query.plan),
         shapes: query
             .columns
             .iter()

@@ -13,7 +13,8 @@ use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_parser::plpgsql::Handlers;
 use meridian_sql_plpgsql::{
-    self as plpgsql, CachedBody, CallStack, Collected, Expression, Fetched, Reader, Simple, Statement as _,
+    self as plpgsql, CachedBody, CallStack, Collected, Expression, Fetched, LoopSource, Reader, Simple,
+    Statement as _,
 };
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
@@ -156,13 +157,18 @@ impl plpgsql::Spi for Spi {
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
-        of_loop: Option<Reader>,
     ) -> SqlResult<(Fields, Rows<'static>)> {
-        let opened = match of_loop {
-            Some(reader) => self.begin_loop(statement, variables, reader).await?,
-            None => self.begin(statement, variables, Reading::Streaming).await?.0,
-        };
+        let (opened, _) = self.begin(statement, variables, Reading::Streaming).await?;
         Ok((opened.columns.unwrap_or_default(), opened.rows))
+    }
+
+    fn open_loop(
+        &self,
+        statement: &Embedded,
+        variables: &dyn Variables,
+        reader: Reader,
+    ) -> impl Future<Output = SqlResult<LoopSource>> {
+        self.begin_loop(statement, variables, reader)
     }
 
     async fn open_cursor(

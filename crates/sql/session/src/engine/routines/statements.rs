@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::{Demand, Rows, produce};
+use meridian_sql_executor::{Demand, Rows, has_locking_limit, produce};
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
-use meridian_sql_plpgsql::{Collected, Reader, Spi as _, Statement as _};
+use meridian_sql_plpgsql::{Collected, LoopSource, Reader, Spi as _, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
@@ -60,8 +60,8 @@ pub(super) enum Reading {
     /// The same, by a loop that may end early.
     UntilExit,
     /// By a loop whose rows outlast their snapshot.
-    Buffered,
-    /// Through a cursor that locks, perhaps only the rows that are fetched.
+    Buffered { may_commit: bool },
+    /// Through a cursor. If the query locks, then perhaps only the rows that are fetched.
     Locking { may_defer: bool },
 }
 
@@ -137,10 +137,6 @@ fn first_batches(mut rows: Rows<'static>, mut limit: usize) -> Rows<'static> {
     })
 }
 
-fn has_locking_clause(statement: &Embedded) -> bool {
-    matches!(statement.tree(), Some(Tree::Dml(Dml::Query(query))) if !query.locking.is_empty())
-}
-
 impl Spi {
     /// Whether a query may be read in another transaction or snapshot than that of its beginning.
     fn outlasts_snapshot(&self, reader: Reader) -> bool {
@@ -185,13 +181,18 @@ impl Spi {
                 });
             }
         }
-        let reading = if has_locking_clause(query) {
-            let may_defer = reader.may_stop && !self.outlasts_snapshot(reader);
-            Reading::Locking { may_defer }
-        } else {
-            Reading::Eagerly
-        };
-        let (mut opened, planned) = self.begin(query, variables, reading).await?;
+        let may_defer = reader.may_stop && !self.outlasts_snapshot(reader);
+        let (opened, planned) = self
+            .begin(query, variables, Reading::Locking { may_defer })
+            .await?;
+        self.rows_for_cursor(opened, planned).await
+    }
+
+    async fn rows_for_cursor(
+        &self,
+        mut opened: Opened,
+        planned: Option<Arc<Planned>>,
+    ) -> SqlResult<CursorResult> {
         let locked = opened.locked.take();
         let Collected {
             columns, rows, held, ..
@@ -205,36 +206,44 @@ impl Spi {
         })
     }
 
+    /// How a FOR loop fetches. PostgreSQL fetches no row ahead where the body could commit.
+    fn loop_demand(&self) -> Demand {
+        match self.may_commit() {
+            true => Demand::First(1),
+            false => Demand::Loop,
+        }
+    }
+
     /// Begins the statement of a FOR loop.
     pub(super) async fn begin_loop(
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
         reader: Reader,
-    ) -> SqlResult<Opened> {
+    ) -> SqlResult<LoopSource> {
         let reading = match reader.may_stop {
-            _ if self.outlasts_snapshot(reader) => Reading::Buffered,
+            _ if self.outlasts_snapshot(reader) => Reading::Buffered {
+                may_commit: reader.may_commit && self.may_commit(),
+            },
             true => Reading::UntilExit,
             false => Reading::Streaming,
         };
-        if has_locking_clause(statement) {
-            // The plan of a cursor also returns the keys of the locked rows.
-            statement.is_for_cursor.store(true, Ordering::Relaxed);
-        }
+        statement.is_for_loop.store(true, Ordering::Relaxed);
         let (mut opened, planned) = self.begin(statement, variables, reading).await?;
+        if opened.locked.is_some() {
+            let result = Box::pin(self.rows_for_cursor(opened, planned)).await?;
+            return self
+                .add_cursor(None, &statement.prepared, result, false, None)
+                .map(LoopSource::Cursor);
+        }
         let cursor = planned
             .as_ref()
             .and_then(|planned| planned.statement.properties.cursor.as_ref());
         if let Some(cursor) = cursor {
-            // PostgreSQL fetches no row ahead where the body could commit.
-            let demand = match self.may_commit() {
-                true => Demand::First(1),
-                false => Demand::Loop,
-            };
             let own = LoopRows::new(cursor, self.level().host.workspace.clone());
-            opened.rows = own.unchanged(opened.rows, opened.limited.take(), demand, self.is_open());
+            opened.rows = own.unchanged(opened.rows, opened.limited.take(), self.loop_demand());
         }
-        Ok(opened)
+        Ok(LoopSource::Rows(opened.columns.unwrap_or_default(), opened.rows))
     }
 
     /// The value of a query with one column and at most one row.
@@ -349,25 +358,20 @@ impl Spi {
         };
         let is_kept = matches!(reading, Reading::Streaming | Reading::UntilExit);
         let (mut locked, mut limited) = (None, None);
-        // After a COMMIT, no enclosing statement would restart for a row that moves up.
-        if properties.deferrable.is_some()
-            && (is_kept || reading == Reading::Buffered)
-            && !self.locks_by_statement()
-        {
-            let host = self.level().host.clone();
-            limited = Box::pin(LoopQuery::of(frame, &planned.statement, host)).await?;
-        }
+        let is_limited = properties.cursor.is_some() && has_locking_limit(plan);
+        // Only a cursor can learn of a COMMIT, or restart alone for a row beyond its LIMIT.
+        let through_cursor = match reading {
+            _ if is_change || !properties.locks || properties.cursor.is_none() => None,
+            Reading::Locking { may_defer } => Some(may_defer),
+            Reading::Buffered { may_commit } if may_commit || is_limited => Some(false),
+            _ => None,
+        };
         let rows: Rows<'static> = if is_change && planned.columns.is_none() {
             let done = frame.execute(&planned.statement).await;
             self.follow_transaction();
             done?;
             stream::empty().boxed()
-        } else if is_change || !is_query || reading == Reading::Buffered {
-            let rows = frame.open(&planned.statement).await?;
-            let all = frame.run.buffered(rows, &frame.env).await;
-            self.follow_transaction();
-            all?
-        } else if let Reading::Locking { may_defer } = reading {
+        } else if let Some(may_defer) = through_cursor {
             let workspace = self.level().host.workspace.clone();
             let (rows, found) = Box::pin(LockedRows::open(
                 frame,
@@ -380,6 +384,19 @@ impl Spi {
                 Box::pin(found.lock_ahead(frame, 0)).await?;
             }
             locked = found;
+            rows
+        } else if is_change || !is_query || matches!(reading, Reading::Buffered { .. }) {
+            let rows = frame.open(&planned.statement).await?;
+            let all = frame.run.buffered(rows, &frame.env).await;
+            self.follow_transaction();
+            all?
+        } else if is_kept && is_limited {
+            let (host, reader) = (
+                self.level().host.clone(),
+                (self.loop_demand(), reading == Reading::UntilExit),
+            );
+            let (rows, query) = Box::pin(LoopQuery::start(frame, &planned.statement, host, reader)).await?;
+            limited = Some(query);
             rows
         } else {
             match reading {

@@ -685,11 +685,15 @@ fn the_pointers_of_a_moved_row_are_those_of_release_0_1_35() {
         keys::Move::read(&old, &departure),
         Some(keys::Move::To(new.into(), 9))
     );
-    // Both row keys are cut, so nobody may follow such a pointer.
+    // Both row keys are cut, so such a pointer leads to the beginning of its new key.
     let (long, cut) = (row(&[b'x'; 2_001]), [b'x'; 2_000]);
     let departure = [&side[..], b"m", &cut, &step, b"\0", &cut].concat();
     assert_eq!(keys::Move::pointers(&long, &long, 9)[0], departure);
-    assert_eq!(keys::Move::read(&long, &departure), None);
+    let (start, _) = keys::Move::alike(&long).unwrap();
+    assert_eq!(
+        keys::Move::read(&long, &departure),
+        Some(keys::Move::To(start, 9))
+    );
 }
 
 #[test]

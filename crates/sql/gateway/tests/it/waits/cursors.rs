@@ -471,20 +471,42 @@ async fn rows_that_wait_for_their_keys_move_at_once() {
     by_default(&script).await;
 }
 
+const LONG: &str = "
+    a: CREATE TABLE long (id text PRIMARY KEY, n int)
+    a: INSERT INTO long VALUES ('short', 1), (repeat('x', 2100) || 'a', 2), (repeat('x', 2100) || 'b', 3)";
+
+#[tokio::test]
+async fn a_fetch_follows_a_long_primary_key() {
+    let mut sessions = Sessions::read_committed().await;
+    for (change, expected) in [
+        ("id = repeat('y', 2100) WHERE n = 1", "1|2100 2|2101 3|2101"),
+        ("id = repeat('x', 2200) WHERE n = 1", "1|2200 2|2101 3|2101"),
+        ("id = 'tiny' WHERE n = 2", "1|5 2|4 3|2101"),
+        ("id = id || 'c' WHERE n = 2", "1|5 2|2102 3|2101"),
+        ("id = repeat('y', 2200) WHERE n = 3", "1|5 2|2101 3|2200"),
+    ] {
+        let script = format!(
+            "{LONG}
+            a: BEGIN; DECLARE k CURSOR FOR SELECT n, length(id) FROM long ORDER BY n FOR UPDATE
+            b: UPDATE long SET {change}
+            a: FETCH ALL k => {expected}
+            a: COMMIT; DROP TABLE long"
+        );
+        sessions.run(&script).await;
+    }
+}
+
 /// PostgreSQL follows these too.
 #[tokio::test]
-async fn a_fetch_fails_if_a_changed_key_is_too_long_to_follow() {
-    for (length, expected) in [(1_900, "1"), (2_100, "error 40001")] {
-        let script = format!(
-            "
-            a: SET meridian.read_committed = on; CREATE TABLE long (id text PRIMARY KEY, n int)
-            a: INSERT INTO long VALUES ('short', 1)
-            a: BEGIN; DECLARE k CURSOR FOR SELECT n FROM long FOR UPDATE
-            b: UPDATE long SET id = repeat('x', {length})
-            a: FETCH k => {expected}"
-        );
-        by_default(&script).await;
-    }
+async fn a_fetch_fails_if_it_cannot_tell_changed_long_keys_apart() {
+    let script = format!(
+        "{LONG}
+        a: SET meridian.read_committed = on
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n FROM long FOR UPDATE
+        b: UPDATE long SET id = id || 'c'
+        a: FETCH ALL k => error 40001"
+    );
+    by_default(&script).await;
 }
 
 #[tokio::test]

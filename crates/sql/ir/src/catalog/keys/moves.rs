@@ -61,12 +61,18 @@ impl Move {
         (at_step(row, first_step).into(), prefix_end(&prefix(row)))
     }
 
-    /// Reads a pointer of that range. `None`: one of its row keys may be cut.
+    /// The range of the row keys that pointers cannot tell from this one, if it is that long.
+    pub fn alike(row: &[u8]) -> Option<(Bytes, Bytes)> {
+        let start = row.get(..INDEX_BYTES + MAX_ROW_BYTES)?;
+        Some((Bytes::copy_from_slice(start), prefix_end(start)))
+    }
+
+    /// Reads a pointer of that range. Either of its row keys may stand for an [alike](Self::alike)
+    /// one.
     pub fn read(row: &[u8], pointer: &[u8]) -> Option<Self> {
         let mut rest = pointer.strip_prefix(prefix(row).as_slice())?;
         let (step, kind) = (rest.try_get_u128().ok()?, rest.try_get_u8().ok());
         match kind {
-            _ if cut(row).len().max(rest.len()) >= MAX_ROW_BYTES => None,
             Some(DEPARTURE) => Some(Self::To([row.get(..INDEX_BYTES)?, rest].concat().into(), step)),
             Some(_) => Some(Self::Replaced),
             None => Some(Self::Left),

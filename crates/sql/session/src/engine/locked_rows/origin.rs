@@ -11,7 +11,7 @@ use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_ir::plan;
-use meridian_sql_ir::store::Validation;
+use meridian_sql_ir::store::{Transaction, Validation};
 use meridian_sql_transaction::{Pinned, Workspace};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -145,17 +145,70 @@ impl Origin {
                 range.0 = prefix_end(&pointer);
                 continue;
             }
-            match Move::read(key, &pointer) {
-                Some(Move::To(new, step)) => (range, *key) = (Move::range(&new, step + 1), new),
-                Some(Move::Replaced) => return Ok(Trail::Replaced),
-                Some(Move::Left) => return Ok(Trail::LeftPartition),
-                None => {
-                    let cause = "Another transaction has changed a primary key that is too long to follow.";
-                    return Err(Refusal::Outdated.error().detail(cause));
-                }
+            let mut found =
+                Move::read(key, &pointer).ok_or_else(|| SqlError::internal("a pointer is malformed"))?;
+            if !self.resolve(workspace, key, &mut found).await? {
+                break;
+            }
+            match found {
+                Move::To(new, step) => (range, *key) = (Move::range(&new, step + 1), new),
+                Move::Replaced => return Ok(Trail::Replaced),
+                Move::Left => return Ok(Trail::LeftPartition),
             }
         }
         Ok(Trail::Found)
+    }
+
+    /// A pointer has only the beginnings of long keys, but a move also writes the keys themselves.
+    /// Completes the new key from those. Returns `false` if the pointer is that of another row.
+    async fn resolve(&self, workspace: &Workspace, key: &Bytes, found: &mut Move) -> SqlResult<bool> {
+        let mut others = self.written_alike(workspace, key).await?;
+        if Move::alike(key).is_some()
+            && !self
+                .has_writes(workspace, std::slice::from_ref(key), range_of)
+                .await?
+        {
+            return Ok(false);
+        }
+        others.retain(|other| other != key);
+        let is_certain = match found {
+            Move::To(new, _) if Move::alike(new).is_some() => {
+                let is_near = Move::alike(new) == Move::alike(key);
+                let places = match is_near {
+                    true => std::mem::take(&mut others),
+                    false => self.written_alike(workspace, new).await?,
+                };
+                // If the query has seen a row there, the pointer may lead the other way.
+                let seen = self
+                    .view
+                    .reader()
+                    .await?
+                    .committed()
+                    .get(places.clone(), false)
+                    .await?;
+                *new = places.first().cloned().unwrap_or_default();
+                matches!((&seen[..], is_near), ([None], _) | ([_], false))
+            }
+            _ => true,
+        };
+        if !is_certain || !others.is_empty() {
+            let cause =
+                "Others have changed several rows whose primary keys begin with the same 2,000 bytes.";
+            return Err(Refusal::Outdated.error().detail(cause));
+        }
+        Ok(true)
+    }
+
+    /// The first three keys that others have written, and that no pointer can tell from a long one.
+    async fn written_alike(&self, workspace: &Workspace, key: &[u8]) -> SqlResult<Vec<Bytes>> {
+        let (mut found, mut rest) = (Vec::new(), Move::alike(key));
+        while let Some((start, end)) = rest.take().filter(|_| found.len() < 3)
+            && let Some(written) = self.first_write(workspace, vec![(start, end.clone())]).await?
+        {
+            rest = Some((prefix_end(&written), end)).filter(|(start, end)| start < end);
+            found.push(written);
+        }
+        Ok(found)
     }
 
     /// What the query returns for these partners, and the newest rows with these primary keys.

@@ -289,10 +289,13 @@ async fn open_noting(
         let rows = frame.run.buffered(query.part(), env).await?;
         SqlResult::Ok((rows, query.take_candidates(), query))
     };
+    let may_repeat = |query: &Deferrable| !query.may_write(&env.catalog);
     let query = origin.query.clone().filter(|query| {
-        noting.is_deferred || noting.continues && (query.has_certain_partners || origin.is_pure())
+        noting.is_deferred || noting.continues && (query.has_certain_partners || may_repeat(query))
     });
-    let may_fail = origin.is_pure() && query.as_ref().is_some_and(|query| query.partners() > 0);
+    let may_fail = query
+        .as_ref()
+        .is_some_and(|query| query.partners() > 0 && (origin.is_pure() || !query.has_certain_partners));
     match open(query, noting.is_deferred).await {
         Ok((_, Some(found), _))
             if found.is_deferred() && (found.is_cut() || found.has_private_partition(&frame.run, env)?) => {}
@@ -320,6 +323,8 @@ struct Claim<'a> {
     locked: &'a LockedRows,
     frame: &'a Frame,
     host: &'a RoutineRuntime,
+    /// An earlier attempt has computed its rows, and the locks which that took may have ended.
+    rechecks_all: bool,
     /// Counts the new results.
     held: Held,
 }
@@ -330,6 +335,7 @@ impl<'a> Claim<'a> {
             locked,
             frame,
             host,
+            rechecks_all: false,
             held: frame.run.memory.hold(),
         }
     }
@@ -406,7 +412,7 @@ impl<'a> Claim<'a> {
             .iter()
             .zip(workspace.written_from(&keys, locked.epoch).await?);
         changes.extend(written.filter_map(|(number, is_written)| is_written.then_some((*number, None))));
-        let Some(origin) = origin.filter(|_| may_differ) else {
+        let Some(origin) = origin.filter(|_| may_differ || self.rechecks_all) else {
             return Ok(changes);
         };
         let reader = origin.view.reader().await?;
@@ -420,7 +426,8 @@ impl<'a> Claim<'a> {
             let own = position * tables..(position + 1) * tables;
             // No snapshot has the rows of a bulk load, and nobody else can change them.
             let differs = |at: usize| before[at] != now[at] && !workspace.is_loaded(&old[at]);
-            if !own.clone().any(differs) || changes.contains_key(&number) {
+            let has_result = !self.rechecks_all && !own.clone().any(differs);
+            if has_result || changes.contains_key(&number) {
                 continue;
             }
             let is_deleted = own.clone().any(|at| now[at].is_none() && differs(at));

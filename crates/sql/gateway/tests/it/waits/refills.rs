@@ -355,3 +355,59 @@ async fn later_rows_move_up_in_a_trigger_with_a_transition_table() {
     )
     .await;
 }
+
+/// The fetch restarts for row 5, when it has already computed row 4.
+#[tokio::test]
+async fn rows_beyond_the_limit_keep_their_advisory_locks_when_a_fetch_restarts() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    for query in [
+        "SELECT n FROM t WHERE pg_try_advisory_xact_lock(id)",
+        "SELECT CASE WHEN pg_try_advisory_xact_lock(id) THEN n END FROM t",
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR {query} ORDER BY id LIMIT 3 FOR UPDATE; DELETE FROM t WHERE id < 3
+            b: BEGIN; UPDATE t SET n = 51 WHERE id = 5
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => 30 40 51
+            b: SELECT pg_try_advisory_xact_lock(4), pg_try_advisory_xact_lock(5) => f|f
+            a: ROLLBACK; UPDATE t SET n = 50 WHERE id = 5"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_loop_that_commits_spills_large_rows() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    sessions
+        .run("a: ALTER ROLE ALL SET meridian.user_memory_limit = '16MB'")
+        .await;
+    sessions.reconnect().await;
+    let script = "
+        a: SHOW meridian.user_memory_limit => 16MB
+        a: DO $$ DECLARE r record; got int := 0; BEGIN \
+            FOR r IN SELECT repeat(id::text, 40000) FROM t ORDER BY id FOR UPDATE LOOP got := got + 1; \
+                IF got = 1 THEN DELETE FROM t WHERE id = 2; END IF; \
+                IF got % 50 = 0 THEN COMMIT; END IF; \
+            END LOOP; ASSERT got = 199, got::text; END $$";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_volatile_query_rechecks_a_later_row_with_the_columns_that_it_joins() {
+    let script = format!(
+        "{ROWS}
+        a: BEGIN; DECLARE k CURSOR FOR SELECT same(n), y FROM t \
+            LEFT JOIN (SELECT x AS id, x + 1 AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
+        a: DELETE FROM t WHERE id = 1
+        b: BEGIN; UPDATE t SET n = 41 WHERE id = 4
+        a: FETCH ALL k => waits
+        b: COMMIT
+        a resumes => 20|3 30|4 41|5"
+    );
+    read_committed(&script).await;
+}

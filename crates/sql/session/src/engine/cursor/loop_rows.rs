@@ -43,13 +43,15 @@ impl LoopRows {
         Ok(())
     }
 
-    /// The rows that are unchanged when the loop fetches them, without their hidden columns. If
-    /// the query is `limited`, further rows follow in the place of the others.
+    /// The rows that are unchanged when the loop fetches them, without their hidden columns. Once
+    /// `is_open` says that the transaction has ended, all of them. If the query is `limited`,
+    /// further rows follow in the place of the others.
     pub(in crate::engine) fn unchanged(
         self,
         mut rows: Rows<'static>,
         limited: Option<Box<LoopQuery>>,
         demand: Demand,
+        is_open: impl Fn(&Arc<Workspace>) -> bool + Send + 'static,
     ) -> Rows<'static> {
         produce(move |mut out| async move {
             let width = self.width;
@@ -60,7 +62,9 @@ impl LoopRows {
                     let wanted = demand.after(sent).unwrap_or(usize::MAX);
                     let mut part: Vec<Row> = batch.by_ref().take(wanted - fetched.len()).collect();
                     let count = part.len();
-                    self.skip_changed(&mut part).await?;
+                    if is_open(&self.workspace) {
+                        self.skip_changed(&mut part).await?;
+                    }
                     skipped += count - part.len();
                     for mut row in part {
                         row.truncate(width);

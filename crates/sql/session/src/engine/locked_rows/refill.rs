@@ -24,8 +24,10 @@ struct State {
     query: Option<LockingQuery>,
     /// The numbers of the skipped candidates. Those from the reader's position on are void.
     skipped: Vec<usize>,
-    /// The position of the last claim during which the query has written or locked.
+    /// The position of the last claim during which the query has written, or met an outdated row.
     acted_at: Option<usize>,
+    /// That of the last one during which it has taken locks.
+    locked_at: Option<usize>,
 }
 
 impl State {
@@ -58,6 +60,7 @@ impl Refill {
             query: Some(query),
             skipped: Vec::from_iter(0..skipped),
             acted_at: None,
+            locked_at: None,
         }))
     }
 
@@ -75,10 +78,11 @@ impl Refill {
     ) -> SqlResult<(Changed, bool)> {
         // A claim comes again after its statement was undone, and the query cannot repeat a row.
         if self.0.lock().acted_at.is_some_and(|at| at >= first) {
-            return Err(Refusal::Outdated.error().detail(
-                "A row has changed since the query began, and the query cannot repeat its writes or locks.",
-            ));
+            return Err(Refusal::Outdated
+                .error()
+                .detail("A row has changed since the query began, and the query cannot repeat its writes."));
         }
+        claim.rechecks_all = self.0.lock().locked_at.is_some_and(|at| at >= first);
         let (limit, has_ties) = claim.locked.candidates.limit();
         let earlier = self.skipped_before(first);
         let (mut rows, mut skipped, mut next) = (Changed::new(), Vec::new(), first);
@@ -143,13 +147,16 @@ impl Refill {
             false => missing,
         };
         let scope = &claim.frame.run.transaction;
-        let marks = || (scope.written.mark(), scope.held.mark(), scope.held.is_outdated());
-        let (before, _kept) = (marks(), claim.host.keep_catalogs());
+        let marks = || (scope.written.mark(), scope.held.is_outdated());
+        let (before, first_lock, _kept) = (marks(), scope.held.mark(), claim.host.keep_catalogs());
         let part = query.further(count.min(BATCH)).await;
         let mut state = self.0.lock();
         state.query = Some(query);
         if marks() != before {
             state.acted_at = Some(first);
+        }
+        if scope.held.mark() != first_lock {
+            state.locked_at = Some(first);
         }
         let part = part?.filter(|part| !part.keys().is_empty());
         state.parts.extend(part.map(|part| (known, Arc::new(part))));

@@ -25,6 +25,9 @@ use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
 
+/// A cursor cannot spill, so a loop gets one only if its rows fit so many times into its memory.
+const LOOP_CURSOR_SHARE: usize = 16;
+
 /// A statement that has begun. If it writes, it has written everything.
 pub(crate) struct Opened {
     /// `None`: it is of a kind that returns no rows.
@@ -103,6 +106,23 @@ impl Opened {
             rows,
             held,
         })
+    }
+
+    /// Reads ahead to learn whether all its rows need no more than so many bytes.
+    async fn fits(&mut self, mut held: Held, bytes: usize) -> SqlResult<bool> {
+        let (mut rows, mut ahead) = (
+            std::mem::replace(&mut self.rows, stream::empty().boxed()).fuse(),
+            Vec::new(),
+        );
+        while held.bytes() <= bytes
+            && let Some(batch) = rows.try_next().await?
+        {
+            held.add_rows(&batch)?;
+            ahead.push(Ok(batch));
+        }
+        let fits = rows.is_done();
+        self.rows = stream::iter(ahead).chain(rows).boxed();
+        Ok(fits)
     }
 
     pub(super) fn counted(mut self, call: Option<Box<NestedCall>>) -> Self {
@@ -230,7 +250,8 @@ impl Spi {
         };
         statement.is_for_loop.store(true, Ordering::Relaxed);
         let (mut opened, planned) = self.begin(statement, variables, reading).await?;
-        if opened.locked.is_some() {
+        let room = self.level().run.memory.limit() / LOOP_CURSOR_SHARE;
+        if opened.locked.is_some() && Box::pin(opened.fits(self.hold(), room)).await? {
             let result = Box::pin(self.rows_for_cursor(opened, planned)).await?;
             return self
                 .add_cursor(None, &statement.prepared, result, false, None)
@@ -241,7 +262,12 @@ impl Spi {
             .and_then(|planned| planned.statement.properties.cursor.as_ref());
         if let Some(cursor) = cursor {
             let own = LoopRows::new(cursor, self.level().host.workspace.clone());
-            opened.rows = own.unchanged(opened.rows, opened.limited.take(), self.loop_demand());
+            opened.rows = own.unchanged(
+                opened.rows,
+                opened.limited.take(),
+                self.loop_demand(),
+                self.is_open(),
+            );
         }
         Ok(LoopSource::Rows(opened.columns.unwrap_or_default(), opened.rows))
     }

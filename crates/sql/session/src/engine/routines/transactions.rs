@@ -127,6 +127,7 @@ impl Spi {
                 "cannot {verb} while a subtransaction is active"
             )));
         }
+        Box::pin(self.settle_cursors()).await?;
         self.ask(Request::End {
             is_commit,
             is_chained,

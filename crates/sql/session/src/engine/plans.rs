@@ -5,6 +5,7 @@
 //! | `cache` | the plans of a statement, and their validity |
 //! | `catalog_reads` | whether a plan looks at the catalog while it runs |
 //! | `later_locks` | whether a statement can ask for a lock after a write |
+//! | `reach` | the partitions and the referring tables that a write can change |
 //! | `presumed` | binds a text statement once, without a snapshot |
 //! | `literals`, `templates` | lets texts that differ in their literals share plans |
 //! | `shared`, `eviction` | keeps templates for all sessions, within bounds |
@@ -15,6 +16,7 @@ mod eviction;
 mod later_locks;
 mod literals;
 mod presumed;
+mod reach;
 mod shared;
 mod templates;
 

@@ -5,7 +5,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Implementation;
 use meridian_sql_ir::logical::{Modify, Plan};
 
-use super::later_locks::events;
+use super::reach::events;
 use crate::engine::group::is_foreseeable;
 
 /// False only if a plan needs no more of the catalog than its tables, types and foreign keys.

@@ -7,16 +7,17 @@ use std::collections::BTreeSet;
 
 use meridian_sql_executor::is_lock_function;
 use meridian_sql_ir::catalog::observers::names;
-use meridian_sql_ir::catalog::{Action, Catalog, Event, Table, TriggerFunction};
+use meridian_sql_ir::catalog::{Catalog, Event, Table, TriggerFunction};
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::logical::{Operation, Plan};
+use meridian_sql_ir::logical::Plan;
 use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
+
+use super::reach;
 
 pub(super) fn are_possible(plan: &Plan, catalog: &Catalog) -> bool {
     let mut search = Search {
         catalog,
-        followed: BTreeSet::new(),
         read: BTreeSet::new(),
         has_implicit_calls: None,
     };
@@ -24,10 +25,15 @@ pub(super) fn are_possible(plan: &Plan, catalog: &Catalog) -> bool {
     plan.visit_exprs(&mut |node| is_found |= may_lock(node));
     plan.visit(&mut |operator| {
         if let Plan::Modify(modify) = operator {
-            let reaches = |event: &Event| search.change(&modify.table, *event, true);
+            let mut test = |table: &Table, event, is_bound| search.rows(table, event, is_bound);
             is_found = is_found
                 || modify.rules.conditions().any(|it| it.any(&mut may_lock))
-                || events(&modify.operation).iter().any(reaches);
+                || reach::any(
+                    catalog,
+                    &modify.table,
+                    reach::events(&modify.operation),
+                    &mut test,
+                );
         }
     });
     is_found
@@ -40,24 +46,10 @@ fn may_lock(node: &Expr) -> bool {
     }
 }
 
-pub(super) fn events(operation: &Operation) -> &'static [Event] {
-    match operation {
-        Operation::Insert { conflict, .. } if conflict.as_ref().is_some_and(|it| it.update.is_some()) => {
-            &[Event::Insert, Event::Update]
-        }
-        Operation::Insert { .. } => &[Event::Insert],
-        Operation::Update { .. } => &[Event::Update],
-        Operation::Delete { .. } => &[Event::Delete],
-        Operation::Merge { .. } => &[Event::Insert, Event::Update, Event::Delete],
-    }
-}
-
 /// A search through the tables that a statement can write. Its methods return whether they have
 /// found something that may lock.
 struct Search<'c> {
     catalog: &'c Catalog,
-    /// The foreign keys that it has followed, each with whether that was for a deletion.
-    followed: BTreeSet<(Oid, bool)>,
     /// The tables and types whose definitions it has read.
     read: BTreeSet<Oid>,
     /// Whether users have defined operators or casts, once that is known.
@@ -65,41 +57,11 @@ struct Search<'c> {
 }
 
 impl Search<'_> {
-    /// For a table and its partitions. `is_bound`: the plan has the rules of the table itself.
-    fn change(&mut self, table: &Table, event: Event, is_bound: bool) -> bool {
-        let events = match event {
-            // A row that moves leaves one partition, and is inserted into another.
-            Event::Update if table.is_partitioned() => &[Event::Update, Event::Delete, Event::Insert][..],
-            _ => &[event],
-        };
-        // The other partitions do only what their table does. There may be thousands of them.
-        let mut partitions = self.catalog.descendants_with_rules(table);
-        if event != Event::Insert {
-            partitions.extend(self.catalog.cascading_descendants(table));
-        }
-        events.iter().any(|event| {
-            self.rows(table, *event, is_bound) || partitions.iter().any(|it| self.rows(it, *event, false))
-        })
-    }
-
-    /// For the triggers and rules of one table, and the actions of the keys that refer to it.
+    /// For the triggers and rules of one table. `is_bound`: the plan has its rules.
     fn rows(&mut self, table: &Table, event: Event, is_bound: bool) -> bool {
-        let (catalog, is_delete) = (self.catalog, event == Event::Delete);
         let mut triggers = table.triggers.iter().filter(|it| it.events.contains(&event));
-        if triggers.any(|trigger| matches!(trigger.function, TriggerFunction::Routine(_)))
-            || !is_bound && !is_delete && self.definitions(table.oid)
-        {
-            return true;
-        }
-        event != Event::Insert
-            && catalog.references_to(table.oid).any(|(child, key)| {
-                let next = match if is_delete { key.on_delete } else { key.on_update } {
-                    Action::Restrict | Action::NoAction => return false,
-                    Action::Cascade => event,
-                    Action::SetNull | Action::SetDefault => Event::Update,
-                };
-                self.followed.insert((key.oid, is_delete)) && with_stack(|| self.change(child, next, false))
-            })
+        triggers.any(|trigger| matches!(trigger.function, TriggerFunction::Routine(_)))
+            || !is_bound && event != Event::Delete && self.definitions(table.oid)
     }
 
     /// For the stored expressions of a table or type, and of the domains that it uses.

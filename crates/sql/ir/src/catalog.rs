@@ -55,7 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use basis::Basis;
-pub use change_log::log_changes;
+pub use change_log::{log_changes, log_changes_at};
 pub use collation::UserCollation;
 pub use column::{Column, Identity, stored_name};
 pub use compatibility::{Compatibility, TableWrites, WrittenBy};

@@ -261,7 +261,12 @@ impl Engine {
         let liveness = Liveness::new(store.clone(), clock.clone(), move || renewal.wake());
         let liveness = monitor.liveness.get_or_init(|| liveness).clone();
         Self::sharing(
-            (Removals::new(store.clone()), monitor, Arc::default(), liveness),
+            (
+                Removals::new(store.clone(), monitor.clone()),
+                monitor,
+                Arc::default(),
+                liveness,
+            ),
             0,
             store,
             clock,

@@ -4,7 +4,7 @@
 //! the OIDs. The records form a ring, so nothing needs to delete them.
 //!
 //! Invariant: a record is committed with its changes, and lists all of them. It may be missing:
-//! earlier releases, changes of roles and very large commits write none. A reader that cannot link
+//! earlier releases, renames of roles and very large commits write none. A reader that cannot link
 //! its version to the new one reads all descriptors.
 
 use std::collections::BTreeSet;
@@ -29,10 +29,21 @@ fn key(version: u64) -> Bytes {
 
 /// Records that the transaction writes no other descriptors between these two versions.
 pub async fn log_changes(txn: &dyn Transaction, versions: Range<u64>, oids: &BTreeSet<Oid>) -> SqlResult<()> {
+    log_changes_at(txn, (0, 0), versions, oids).await
+}
+
+/// The same for the database `of`, in a transaction of the database `from`.
+pub async fn log_changes_at(
+    txn: &dyn Transaction,
+    (from, of): (u32, u32),
+    versions: Range<u64>,
+    oids: &BTreeSet<Oid>,
+) -> SqlResult<()> {
     if oids.len() > MAX_OBJECTS {
         return Ok(());
     }
-    txn.put(key(versions.start), encode(versions, oids)).await
+    let slot = keys::across(from, of, &key(versions.start));
+    txn.put(slot, encode(versions, oids)).await
 }
 
 /// The descriptors that were written between two versions, if that is known. `locate`: how the

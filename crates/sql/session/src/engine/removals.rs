@@ -29,6 +29,8 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlResult};
 
+use super::Monitor;
+
 /// How many descriptors one transaction changes.
 const BATCH: usize = 2_000;
 /// How many conflicts with changes of the schema an attempt tolerates.
@@ -40,6 +42,8 @@ const PAUSE_MICROS: i64 = 30_000_000;
 pub(super) struct Removals {
     /// That of the first database, which has the keys of the others, too.
     store: Arc<dyn Store>,
+    /// It knows the catalogs of the open databases.
+    node: Arc<Monitor>,
     /// Never more than the stored time.
     applied: AtomicU64,
     /// When sessions retry.
@@ -48,9 +52,10 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
+    pub(super) fn new(store: Arc<dyn Store>, node: Arc<Monitor>) -> Arc<Self> {
         Arc::new(Self {
             store,
+            node,
             applied: AtomicU64::new(0),
             paused_until: AtomicI64::new(i64::MIN),
             running: Mutex::new(()),
@@ -117,9 +122,14 @@ impl Removals {
         let mut room = BATCH;
         txn.check_at_commit(keys::next_database()).await?;
         let first = Database::named(&*txn, FIRST, false).await?;
+        let mut wanted = Vec::new();
+        for name in &names {
+            wanted.push((*name).to_owned());
+            wanted.extend(possible_heirs(name, applied));
+        }
         let mut all = Vec::new();
         for database in first.into_iter().chain(Database::load_all(&*txn).await?) {
-            all.push(Stored::read(&*txn, database).await?);
+            all.push(Stored::read(&*txn, database, &self.node, &wanted).await?);
         }
         let heirs = heirs(&names, &all, applied);
         for stored in all {
@@ -180,21 +190,35 @@ impl Removals {
     }
 }
 
-/// The record of a database, and its descriptors.
+/// The record of a database, and its descriptors that name a removed role or a possible heir.
 struct Stored {
     database: Database,
     objects: Vec<Object>,
 }
 
 impl Stored {
-    async fn read(txn: &dyn Transaction, database: Database) -> SqlResult<Self> {
+    async fn read(
+        txn: &dyn Transaction,
+        database: Database,
+        node: &Monitor,
+        roles: &[String],
+    ) -> SqlResult<Self> {
         let number = database.number;
         // Every change of the schema or of the record writes it, and may have stored a name.
         txn.check_at_commit(keys::across(0, number, &keys::catalog_version()))
             .await?;
-        let objects = catalog::read_objects(txn, 0, number).await?;
+        let known = node.databases.known_catalog(number);
+        let objects = catalog::read_naming(txn, (0, number), known, roles).await?;
         Ok(Self { database, objects })
     }
+}
+
+/// The plain and the numbered name of the owner of what a removed name leaves.
+fn possible_heirs(name: &str, applied: u64) -> [String; 2] {
+    [
+        format!("{name}{REMOVED_SUFFIX}"),
+        format!("{name} {applied}{REMOVED_SUFFIX}"),
+    ]
 }
 
 /// The owner of what each removed name leaves. Two holders of a name must not share one, or the
@@ -208,8 +232,7 @@ fn heirs<'a>(names: &BTreeSet<&'a str>, all: &[Stored], applied: u64) -> BTreeMa
     let affected = objects().filter(|object| object.roles().any(|role| names.contains(role)));
     let is_one_batch = affected.count() < BATCH;
     let heir = |name: &str| {
-        let plain = format!("{name}{REMOVED_SUFFIX}");
-        let numbered = format!("{name} {applied}{REMOVED_SUFFIX}");
+        let [plain, numbered] = possible_heirs(name, applied);
         match is_one_batch && !is_used(&plain) && !is_used(&numbered) {
             true => plain,
             false => numbered,
@@ -230,7 +253,7 @@ async fn forget_in(
         mut database,
         objects,
     } = stored;
-    let (number, before) = (database.number, *room);
+    let (number, mut written) = (database.number, BTreeSet::new());
     let mut names = RoleNames::for_update(txn, 0, number).await?;
     for (role, heir) in heirs {
         names.rename(txn, role, heir).await?;
@@ -238,14 +261,17 @@ async fn forget_in(
     for mut object in objects {
         if *room > 0 && object.forget(heirs) {
             *room -= 1;
+            written.insert(object.oid());
             let key = keys::across(0, number, &keys::descriptor(object.oid()));
             txn.put(key, catalog::encode_descriptor(&object)?).await?;
         }
     }
-    if database.forget(heirs) {
-        database.store(txn, 0).await?;
-    } else if *room < before {
-        catalog::touch_at(txn, 0, number).await?;
-    }
-    Ok(())
+    let version = if database.forget(heirs) {
+        database.store(txn, 0).await?
+    } else if written.is_empty() {
+        return Ok(());
+    } else {
+        catalog::touch_at(txn, 0, number).await?
+    };
+    catalog::log_changes_at(txn, (0, number), version - 1..version, &written).await
 }

@@ -194,6 +194,23 @@ async fn a_removal_that_cannot_be_applied_holds_up_only_the_new_user() {
 }
 
 #[tokio::test]
+async fn a_removal_makes_no_node_read_the_descriptors_of_other_owners() {
+    let cluster = Secured::open(&["dan", "bob"]).await;
+    let bobs = [cluster.connect(0, "bob").await, cluster.connect(1, "bob").await];
+    let tables = "CREATE TABLE t (n int); GRANT SELECT ON t TO dan; CREATE TABLE unrelated (n int)";
+    expect(&[(&bobs[0], tables, ""), (&bobs[1], "TABLE t", "")]).await;
+    let oid = run(&bobs[0], "SELECT 'unrelated'::regclass::oid").await;
+    let descriptor = meridian_sql::catalog::keys::descriptor(meridian_sql::Oid(oid.parse().unwrap()));
+    // Whoever reads it fails.
+    overwrite(&cluster.store, &meridian_client::Key(descriptor), b"damaged").await;
+    replace_user(&cluster, "dan");
+    for (node, bob) in bobs.iter().enumerate() {
+        let dan = cluster.connect(node, "dan").await;
+        expect(&[(&dan, "TABLE t", "42501"), (bob, "TABLE t", "")]).await;
+    }
+}
+
+#[tokio::test]
 async fn a_new_user_has_no_database_of_a_removed_one() {
     let cluster = Secured::open(&["dan"]).await;
     let admin = cluster.connect(0, "admin").await;

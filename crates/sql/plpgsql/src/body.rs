@@ -47,8 +47,27 @@ impl<S: Spi> Default for CachedBody<S> {
 }
 
 impl<S: Spi> Body<S> {
-    /// The body that the session caches. `key`: all that the parameters depend on.
-    pub(super) fn of(
+    /// The body of a call, with its first generation and environment. `key`: all that the
+    /// parameters depend on.
+    pub(super) async fn of(
+        spi: &S,
+        routine: &Arc<Routine>,
+        key: &[Oid],
+        parameters: impl Fn(&Catalog) -> Parameters,
+    ) -> SqlResult<(Arc<Self>, u64, Arc<Env>)> {
+        let (mut generation, mut env) = spi.generation()?;
+        let mut body = Self::cached(spi, &env, routine, key, &parameters);
+        let is_permanent = |body: &Arc<Self>| !body.basis.may_have_temporary_objects(&env.catalog);
+        if spi.lags() && !body.as_ref().is_ok_and(is_permanent) {
+            spi.catch_up().await?;
+            (generation, env) = spi.generation()?;
+            body = Self::cached(spi, &env, routine, key, &parameters);
+        }
+        Ok((body?, generation, env))
+    }
+
+    /// The body that the session caches.
+    fn cached(
         spi: &S,
         env: &Env,
         routine: &Arc<Routine>,

@@ -65,10 +65,10 @@ pub async fn call(
         let what = "trigger functions can only be called as triggers";
         return Err(SqlError::no_feature(what));
     }
-    let (generation, env) = spi.generation()?;
-    let body = Body::of(spi, &env, routine, &callee.parameters, |catalog| {
+    let (body, generation, env) = Body::of(spi, routine, &callee.parameters, |catalog| {
         body::parameters(routine, &callee.parameters, callee.result, catalog)
-    })?;
+    })
+    .await?;
     let (mut locals, mut args) = (Locals::new(spi, &body, env)?, args.into_iter());
     locals.inherit_collation(callee.collation);
     let mut outputs = Vec::new();

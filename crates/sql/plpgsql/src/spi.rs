@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Shape, Variables};
 use meridian_sql_executor::Rows;
 use meridian_sql_ir::catalog::Routine;
@@ -44,7 +45,8 @@ pub trait Spi: Sized + Sync + 'static {
     /// How the value of a query is computed in this generation, for variables of these types.
     fn expression(&self, statement: &Self::Statement, variables: &dyn Variables) -> SqlResult<Expression>;
 
-    /// What [`Self::cast`] computes in this generation from a row of one value, if anything.
+    /// What [`Self::cast`] computes in this generation from a row of one value, if anything. It
+    /// fails for a cast that would have to [catch up](Self::catch_up) first.
     fn conversion(&self, from: Type, to: Type) -> SqlResult<Option<Arc<Simple>>>;
 
     /// A frame for binding names.
@@ -61,6 +63,12 @@ pub trait Spi: Sized + Sync + 'static {
 
     /// Tells the client something, unless this is a replay or `client_min_messages` is higher.
     fn notice(&self, notice: Notice);
+
+    /// Whether its catalog may lack changes of the temporary objects of other sessions.
+    fn lags(&self) -> bool;
+
+    /// Gives it a catalog with those, in a new generation.
+    fn catch_up(&self) -> BoxFuture<'_, SqlResult<()>>;
 
     /// Refuses a result whose type has got other fields than the caller knows.
     fn check_result(&self, shape: &Shape) -> SqlResult<()>;

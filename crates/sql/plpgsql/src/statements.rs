@@ -261,7 +261,20 @@ impl<S: Spi> Locals<'_, S> {
         let statement = self.body.statement(sql)?;
         let located = |error| in_statement(error, statement.text());
         let targets = match statement.tree() {
-            Some(Tree::Call(call)) => self.outputs(call, statement.text(), sql).map_err(located)?,
+            Some(Tree::Call(call)) => {
+                let mut outputs = self.outputs(call, statement.text(), sql);
+                // Only a qualified name reaches a temporary procedure.
+                let is_temporary = call
+                    .name
+                    .schema
+                    .as_ref()
+                    .is_some_and(|it| it.starts_with("pg_temp"));
+                if (outputs.is_err() || is_temporary) && self.spi.lags() {
+                    self.spi.catch_up().await?;
+                    outputs = self.outputs(call, statement.text(), sql);
+                }
+                outputs.map_err(located)?
+            }
             _ => Vec::new(),
         };
         let done = self

@@ -29,11 +29,11 @@ pub async fn call_trigger(
         old,
         new,
     } = call;
-    let (generation, env) = spi.generation()?;
     // Plans depend on the trigger, because it names the transition tables.
-    let body = Body::of(spi, &env, routine, &[trigger.oid], |catalog| {
+    let (body, generation, env) = Body::of(spi, routine, &[trigger.oid], |catalog| {
         trigger_parameters(shape_of(catalog, relation.oid().row_type().into()))
-    })?;
+    })
+    .await?;
     let mut locals = Locals::new(spi, &body, env)?;
     let shape = locals.declared(0)?.ty.clone();
     let fields = shape.fields.clone().unwrap_or_default();

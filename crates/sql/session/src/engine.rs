@@ -22,6 +22,7 @@
 //! | `unawaited` | makes up for locks that statements have not awaited |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
+//! | `lagging` | passes the temporary objects of other sessions without reading them |
 //! | `group` | locks once for statements that have arrived together |
 //! | `conflict_queue` | queues the losers of conflicts |
 //! | `hot_rows` | locks contended rows at the statement |
@@ -121,8 +122,8 @@ mod users;
 mod utility;
 pub mod verify;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -203,6 +204,8 @@ impl Default for Options {
 
 /// The engine of one process. Its state is only what it has read or taken from the store.
 pub struct Engine {
+    /// For the routines of a transaction that lags.
+    this: Weak<Self>,
     store: Arc<dyn Store>,
     transactions: Arc<Transactions>,
     clock: Clock,
@@ -327,7 +330,8 @@ impl Engine {
             doubt_leases: Box::new(move || node.jobs.of_node(Kind::Challenges).run_within(Duration::ZERO)),
         });
         let jobs = jobs::DatabaseJobs::new(&monitor.jobs, &options.database);
-        Arc::new(Self {
+        Arc::new_cyclic(|this| Self {
+            this: this.clone(),
             claimant,
             statistics,
             transactions,

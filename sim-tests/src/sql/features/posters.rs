@@ -6,7 +6,7 @@
 //! reader  ──────────────────────────────────── edition? ── pg_class? ──
 //!
 //! a statement sees every schema change that was acknowledged before it
-//! a query of the catalog sees a temporary table that has existed throughout
+//! a query of the catalog, also in a routine, sees a temporary table that has existed throughout
 //! ```
 
 use meridian_sql::error::state;
@@ -22,7 +22,9 @@ use crate::workload::Phase;
 const RULE: &str = "SQL: a statement has the catalog of its snapshot, as far as it can tell";
 const SETUP: &str = "
     CREATE TABLE poster (id int PRIMARY KEY, edition int); INSERT INTO poster VALUES (1, 0);
-    CREATE VIEW leaflet AS SELECT 0 AS edition";
+    CREATE VIEW leaflet AS SELECT 0 AS edition;
+    CREATE FUNCTION listed(wanted text) RETURNS SETOF oid LANGUAGE plpgsql
+        AS 'BEGIN RETURN QUERY SELECT oid FROM pg_class WHERE relname = wanted; END'";
 /// Each change publishes the edition `#`, which its query returns. The first is a point query.
 const EDITIONS: [(&str, &str); 2] = [
     (
@@ -86,7 +88,10 @@ async fn publish(
             reader.leave().await;
         }
     }
-    let listing = format!("SELECT FROM pg_class WHERE relname = '{draft}'");
+    let listing = match edition % 2 {
+        0 => format!("SELECT FROM pg_class WHERE relname = '{draft}'"),
+        _ => format!("SELECT FROM listed('{draft}')"),
+    };
     let listed = insist(process, reader, &listing, &[]).await;
     reader.leave().await;
     // The table ends with the printer's connection, so only this tells that it was there.

@@ -379,17 +379,17 @@ async fn a_row_that_begins_to_refer_to_deleted_ones_stops_their_deletion() {
     }
 }
 
-/// Unlike a plain statement, a routine needs the current catalog, with all temporary tables.
-const DELETING_BLOCK: &str = "DO $$ BEGIN DELETE FROM t WHERE id = 1; END $$";
+/// It needs the current catalog, with all temporary tables.
+const LOOKING_BLOCK: &str = "DO $$ BEGIN DELETE FROM t WHERE id = 1; PERFORM to_regclass('x'); END $$";
 
 #[tokio::test]
-async fn another_node_reads_a_temporary_table_only_for_a_routine_and_only_if_it_lasts() {
+async fn another_node_reads_a_temporary_table_only_for_a_look_and_only_if_it_lasts() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (Database::on(&cluster), Database::on(&cluster));
     there
         .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE old (a int)")
         .await;
-    let (plain, routine) = ("DELETE FROM t WHERE id = 1", DELETING_BLOCK);
+    let (plain, routine) = ("DELETE FROM t WHERE id = 1", LOOKING_BLOCK);
     here.run(routine).await;
     here.run(plain).await;
     let usual = (here.run(plain).await, here.run(routine).await);
@@ -415,7 +415,7 @@ async fn another_node_reads_as_much_after_many_changes_in_one_commit_as_after_on
     there
         .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE x (a int)")
         .await;
-    let statement = DELETING_BLOCK;
+    let statement = LOOKING_BLOCK;
     here.run(statement).await;
     there.run("TRUNCATE x").await;
     let after_one = here.run(statement).await;

@@ -136,6 +136,22 @@ impl Catalog {
         Some(Arc::new(catalog))
     }
 
+    /// Takes over the version and the temporary objects of `exact`, which has the same permanent
+    /// ones, and keeps its overlay.
+    pub fn with_temporary_objects_of(&self, exact: Arc<Self>) -> Arc<Self> {
+        if !self.overlay.is_mixed {
+            return exact;
+        }
+        let mut catalog = self.clone();
+        for oid in self.differences(&exact) {
+            if self.permanent_object(oid).is_none() && exact.permanent_object(oid).is_none() {
+                catalog.contents.set(oid, exact.object(oid).cloned());
+            }
+        }
+        catalog.version = exact.version;
+        Arc::new(catalog)
+    }
+
     /// Refuses an outdated object, unless the user reads all of it whatever was granted.
     pub fn require_current(&self, object: &Object, roles: &Roles, user: &str) -> SqlResult<()> {
         let reads_all = || {

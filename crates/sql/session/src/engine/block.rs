@@ -244,7 +244,7 @@ impl TransactionState {
     /// Undoes everything since a mark, at which it had this catalog. Keeps the locks at the owners.
     pub(super) async fn roll_back_to(&mut self, mark: &Mark, catalog: Arc<Catalog>) -> SqlResult<()> {
         mark.undo(&*self.txn, &self.scope, &self.host).await?;
-        self.catalog = catalog;
+        self.catalog = self.caught_up(catalog);
         self.forget_nested_changes();
         self.changes.truncate(mark.changes);
         self.dropped_on_commit.truncate(mark.dropped_on_commit);
@@ -318,12 +318,12 @@ impl EngineSession {
     }
 
     async fn set_savepoint(&mut self, name: String) -> SqlResult<()> {
-        self.transaction().await?;
+        self.lagging_transaction().await?;
         // Portals and savepoints are numbered together, so that their order is known.
         self.next_portal += 1;
         let (next_portal, is_read_only) = (self.next_portal, self.modes.begin.read_only);
         let (context, constraints) = (self.context.clone(), self.block.constraints.clone());
-        let open = self.transaction().await?;
+        let open = self.lagging_transaction().await?;
         let held = match open.savepoints.last() {
             Some(last) if open.savepoints.len() >= FREE_SAVEPOINTS => {
                 let is_shared = context.settings.is_clone_of(&last.context.settings);

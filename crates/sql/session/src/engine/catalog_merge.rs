@@ -161,7 +161,7 @@ impl TransactionState {
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
         // Its version would be one that others have taken.
-        if self.lags {
+        if self.lags() {
             return Err(SqlError::internal("a schema change has missed temporary objects"));
         }
         self.store_merged_objects().await?;

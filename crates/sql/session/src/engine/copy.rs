@@ -43,7 +43,7 @@ use crate::syntax::quoted;
 const BATCH_BYTES: usize = 2 << 20;
 
 /// The positions of the columns that COPY reads or writes.
-fn positions(binder: &Binder<'_>, table: &Table, names: &[ast::Ident]) -> SqlResult<Vec<usize>> {
+pub(super) fn positions(binder: &Binder<'_>, table: &Table, names: &[ast::Ident]) -> SqlResult<Vec<usize>> {
     if names.is_empty() {
         let all = table.columns.iter().enumerate();
         let stored = all.filter(|(_, column)| !column.is_hidden && column.generated.is_none());
@@ -70,12 +70,11 @@ fn positions(binder: &Binder<'_>, table: &Table, names: &[ast::Ident]) -> SqlRes
 }
 
 /// The query for COPY name TO, and the names of all columns.
-fn table_query(
-    frame: &Frame,
+pub(super) fn table_query(
+    binder: &mut Binder<'_>,
     name: &ast::QualifiedName,
     columns: &[ast::Ident],
 ) -> SqlResult<(ast::Query, Vec<String>)> {
-    let mut binder = frame.binder("");
     let (list, known): (Vec<String>, _) = match binder.existing_relation(name)? {
         Found::System(_) if columns.is_empty() => (vec!["*".to_owned()], Vec::new()),
         Found::System(_) => (columns.iter().map(ToString::to_string).collect(), Vec::new()),
@@ -88,7 +87,7 @@ fn table_query(
                 let what = format!("cannot copy from partitioned table \"{}\"", table.name);
                 return Err(SqlError::wrong_object(what).hint("Use COPY (SELECT ...) TO."));
             }
-            let copied = positions(&binder, &table, columns)?
+            let copied = positions(binder, &table, columns)?
                 .into_iter()
                 .filter_map(|position| table.columns.get(position));
             (
@@ -213,7 +212,7 @@ impl EngineSession {
                     .await
             }
             CopySource::Table { name, columns } => {
-                let (query, known) = table_query(&frame, name, columns)?;
+                let (query, known) = table_query(&mut frame.binder(""), name, columns)?;
                 let table = frame.binder("").table(name).map_or(Oid(0), |table| table.oid);
                 self.copy_to(frame, Plannable::Query(&query), (table, &known), options)
                     .await
@@ -401,7 +400,7 @@ impl EngineSession {
         };
         self.read_ahead_of_write().await;
         self.block.has_copied = true;
-        let open = self.transaction().await?;
+        let open = self.lagging_transaction().await?;
         let refusal = check_freeze(open, &table).err().filter(|_| format.freeze);
         let was_replayable = open.log.is_complete();
         open.log.forbid_replay(NoReplay::Used("COPY FROM"));

@@ -14,7 +14,7 @@ use super::client::EngineSession;
 use super::cursor::Cursors;
 use super::explain;
 use super::frame::bind_argument;
-use super::plans::Plannable;
+use super::plans::{Plannable, trial};
 use super::removers::note_relations;
 use super::transaction::no_transaction;
 use crate::syntax;
@@ -95,11 +95,10 @@ impl EngineSession {
         self.follow_roles().await?;
         self.block.has_snapshot = true;
         self.before_statement(statement).await?;
-        if self.open.is_none() {
-            Box::pin(self.begin_transaction(Vec::new())).await?;
-        }
-        if self.lags() && !self.may_describe_lagging(&prepared) {
-            Box::pin(self.catch_up()).await?;
+        let open = self.lagging_transaction().await?;
+        let catalog = open.lags().then(|| open.catalog.clone());
+        if catalog.is_some_and(|catalog| !trial::statement(&prepared, &self.context, &catalog)) {
+            self.catch_up().await?;
         }
         let open = self.open.as_ref().ok_or_else(no_transaction)?;
         let search_path = self.search_path(&open.catalog);

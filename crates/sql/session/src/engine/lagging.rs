@@ -3,18 +3,81 @@
 //! The record of the catalog's version says since when only temporary objects have changed. If the
 //! node knows a catalog from that time, a transaction takes it, and *lags* behind its snapshot.
 //!
-//! Invariant: while a transaction lags, it runs only plans whose results no temporary object can
-//! affect. Before anything else it reads the exact catalog, in the same snapshot.
+//! Invariant: a lagging catalog serves only work whose result no temporary object can affect.
+//! Before any other, the transaction *catches up*: it reads the exact catalog of the same snapshot.
+//! The session decides for the client's statement, and a routine for each part of its body.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_parser::ast::Statement as Tree;
 use meridian_sql_transaction::Workspace;
-use meridian_sql_types::SqlResult;
+use meridian_sql_types::session::Prepared;
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Engine;
 use super::client::EngineSession;
+use super::modes::takes_snapshot;
 use super::transaction::TransactionState;
+use crate::syntax;
+
+/// Tells a transaction and its routines which of their catalogs lag.
+#[derive(Default)]
+pub(super) struct Lag {
+    /// Their version; 0: none. It stays after a catch-up, because running plans keep their catalog.
+    version: AtomicU64,
+    engine: OnceLock<Weak<Engine>>,
+}
+
+impl Lag {
+    pub(super) fn begin(&self, engine: &Engine, catalog: &Catalog) {
+        self.engine.get_or_init(|| engine.this.clone());
+        self.version.store(catalog.version, Ordering::Relaxed);
+    }
+
+    pub(super) fn end(&self) {
+        self.version.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn affects(&self, catalog: &Catalog) -> bool {
+        catalog.version > 0 && catalog.version == self.version.load(Ordering::Relaxed)
+    }
+
+    /// What takes the place of a catalog that it affects. The newest privileges stay.
+    pub(super) async fn exact(
+        &self,
+        workspace: &Arc<Workspace>,
+        lagging: &Arc<Catalog>,
+    ) -> SqlResult<Arc<Catalog>> {
+        let engine = self.engine.get().and_then(Weak::upgrade);
+        let engine = engine.ok_or_else(|| SqlError::internal("a transaction has outlasted its engine"))?;
+        let exact = engine.load_catalog(&workspace.committed(), lagging).await?;
+        if exact.version <= lagging.version {
+            self.end();
+            return Ok(lagging.clone());
+        }
+        Ok(lagging.with_temporary_objects_of(exact))
+    }
+}
+
+/// Whether a statement may use the catalog before it has a frame or a plan, which would decide.
+pub(super) fn needs_exact_catalog(tree: &Tree) -> bool {
+    let decides_later = matches!(
+        tree,
+        Tree::Dml(_)
+            | Tree::Call(_)
+            | Tree::Close(_)
+            | Tree::Copy(_)
+            | Tree::Deallocate(_)
+            | Tree::Declare(_)
+            | Tree::Discard(_)
+            | Tree::Do(_)
+            | Tree::Execute(_)
+            | Tree::Prepare(_)
+    );
+    takes_snapshot(tree) && !decides_later
+}
 
 impl Engine {
     /// A catalog with the permanent objects of a transaction's snapshot, and whether it lags.
@@ -34,25 +97,46 @@ impl Engine {
         }
         Ok((self.load_catalog(&workspace.committed(), likely).await?, false))
     }
+}
 
-    /// Gives a transaction the exact catalog of its snapshot.
-    pub(super) async fn catch_up(&self, open: &mut TransactionState) -> SqlResult<()> {
-        if !open.lags {
-            return Ok(());
+impl TransactionState {
+    pub(super) fn lags(&self) -> bool {
+        self.host.lag.affects(&self.before)
+    }
+
+    /// Gives it the exact catalog of its snapshot.
+    pub(super) async fn catch_up(&mut self) -> SqlResult<()> {
+        if self.lags() {
+            self.show_catalogs();
+            Box::pin(self.host.catch_up()).await?;
+            self.follow_catch_up();
         }
-        let exact = Box::pin(self.load_catalog(&open.workspace.committed(), &open.before)).await?;
-        if exact.version > open.before.version {
-            open.replace_catalogs(|_| Some(exact.clone()));
-            open.show_catalogs();
-        }
-        open.lags = false;
         Ok(())
+    }
+
+    /// Takes over the exact catalog, if a routine has read it.
+    pub(super) fn follow_catch_up(&mut self) {
+        if !self.lags() {
+            return;
+        }
+        let (exact, lagging) = (self.host.committed_catalog(), self.before.version);
+        if exact.version > lagging {
+            self.replace_catalogs(|own| Some(if own.version == lagging { &exact } else { own }.clone()));
+        }
+    }
+
+    /// What has become of the catalog with which a statement began, if its routines have caught up.
+    pub(super) fn caught_up(&self, catalog: Arc<Catalog>) -> Arc<Catalog> {
+        match self.host.lag.affects(&catalog) {
+            true => self.before.clone(),
+            false => catalog,
+        }
     }
 }
 
 impl EngineSession {
     pub(super) fn lags(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.lags)
+        self.open.as_ref().is_some_and(TransactionState::lags)
     }
 
     /// Whether its next snapshot may lag. Cursors and triggers of earlier statements would run in
@@ -65,14 +149,28 @@ impl EngineSession {
             && self.open.as_ref().is_some_and(|open| !open.changes_schema())
     }
 
-    /// Gives its transaction the exact catalog, and keeps the newest privileges.
     pub(super) async fn catch_up(&mut self) -> SqlResult<()> {
-        let Some(open) = &mut self.open else { return Ok(()) };
-        let had_newer_privileges = open.followed.version > 0;
-        self.engine.catch_up(open).await?;
-        if had_newer_privileges {
-            self.follow_privileges().await?;
+        match &mut self.open {
+            Some(open) => open.catch_up().await,
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Catches up, unless no temporary object can affect a statement.
+    pub(super) async fn catch_up_for(&mut self, prepared: &Arc<Prepared>) -> SqlResult<()> {
+        let Some(open) = self.open.as_ref().filter(|open| open.lags()) else {
+            return Ok(());
+        };
+        // A bulk load into a shared table is a schema change.
+        let may_load = open.is_subscriber || !open.workspace.is_unlimited();
+        // A field of a composite value may name any object.
+        let holds_names = |ty| open.catalog.holds_names(ty);
+        let ignores = match syntax::tree(&prepared.statement) {
+            _ if may_load || prepared.parameters.iter().copied().any(holds_names) => false,
+            Some(Tree::Fetch { cursor, .. }) => (self.cursors.get(&cursor.value))
+                .is_ok_and(|cursor| !cursor.query.columns.iter().any(|it| holds_names(it.ty.oid))),
+            _ => self.ignores_temporary_objects(prepared, &open.catalog),
+        };
+        if ignores { Ok(()) } else { self.catch_up().await }
     }
 }

@@ -27,10 +27,10 @@ impl EngineSession {
         loop {
             let frame = self.frame(prepared, Vec::new()).await?;
             let start = self.statement_start().await?;
-            let open = self.transaction().await?;
+            let open = self.lagging_transaction().await?;
             open.lock_tables(&frame).await?;
             if !self.restarts(start).await? {
-                self.transaction().await?.log.steps.push(Step::of(&frame));
+                self.lagging_transaction().await?.log.steps.push(Step::of(&frame));
                 return Ok(TAG);
             }
         }

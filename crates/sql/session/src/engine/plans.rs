@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `cache` | the plans of a statement, and their validity |
 //! | `catalog_reads` | whether a plan looks at the catalog while it runs |
+//! | `trial` | whether temporary objects can affect a statement without a plan |
 //! | `later_locks` | whether a statement can ask for a lock after a write |
 //! | `reach` | the partitions and the referring tables that a write can change |
 //! | `presumed` | binds a text statement once, without a snapshot |
@@ -19,6 +20,7 @@ mod presumed;
 mod reach;
 mod shared;
 mod templates;
+pub(super) mod trial;
 
 use std::sync::{Arc, OnceLock};
 
@@ -41,6 +43,8 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 pub(crate) use self::cache::CachedPlans;
 use self::cache::PartnerPlan;
 pub(super) use self::cache::{PlanCache, Validity, Variants, kept_plan, last_plan, note_plan};
+use self::catalog_reads::CatalogReads;
+pub(super) use self::catalog_reads::may_read_catalog;
 pub(super) use self::shared::SharedTemplates;
 use super::cursor::CursorPlan;
 use super::frame::Frame;
@@ -129,8 +133,7 @@ pub(super) struct Properties {
     pub(super) may_lock_later: bool,
     /// Whether it calls a procedure that may end transactions.
     pub(super) may_commit: bool,
-    /// Whether its run may look at objects that its planning has not read.
-    pub(super) may_read_catalog: bool,
+    catalog_reads: CatalogReads,
     /// About the memory of one of its plans.
     pub(super) bytes: usize,
 }
@@ -250,7 +253,7 @@ impl Properties {
             is_foreseeable,
             may_lock_later: writes && later_locks::are_possible(plan, catalog),
             may_commit,
-            may_read_catalog: true,
+            catalog_reads: CatalogReads::default(),
             bytes,
         }
     }
@@ -287,9 +290,6 @@ impl Bound {
             query = binder.shown_query(query)?;
             binder.show_columns(&mut columns);
         }
-        if to == Destination::Client && matches!(body, Plannable::Dml(_)) {
-            properties.may_read_catalog = catalog_reads::are_possible(&query.plan, catalog);
-        }
         if to == Destination::RoutineCursor && properties.command == Command::Select {
             properties.cursor = Some(CursorPlan::of_query(&mut query, binder));
         }
@@ -314,6 +314,7 @@ impl Bound {
             properties.deferrable = Deferrable::of(&query).map(Arc::new);
             properties.bytes *= 1 + properties.deferrable.as_deref().map_or(0, Deferrable::copies);
         }
+        properties.catalog_reads = CatalogReads::of(&query.plan, catalog);
         Ok(Self {
             query,
             columns,

@@ -69,6 +69,7 @@ pub(super) use self::unplanned::RoutineStatement;
 use super::client::EngineSession;
 use super::cursor::Cursors;
 use super::examined::NewChildren;
+use super::lagging::Lag;
 use super::replay::NoReplay;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
@@ -83,6 +84,7 @@ pub(crate) struct RoutineRuntime {
     /// The same at the beginning of each running block with handlers, the outermost first.
     pub(super) blocks: Mutex<Vec<Pending>>,
     pub(super) cursors: Arc<Cursors>,
+    pub(super) lag: Lag,
     calls: OnceLock<Arc<CallStack<Spi>>>,
     new_children: Mutex<NewChildren>,
     generations: generation::Generations,
@@ -163,6 +165,7 @@ impl RoutineRuntime {
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
             blocks: Mutex::default(),
             cursors,
+            lag: Lag::default(),
             calls: OnceLock::new(),
             new_children: Mutex::default(),
             generations: generation::Generations::default(),
@@ -186,6 +189,29 @@ impl RoutineRuntime {
     /// Whether the transaction's `own` catalog has [new parents](super::locks::new_parents).
     pub(super) fn has_new_parents(&self, committed: &Arc<Catalog>, own: &Arc<Catalog>) -> bool {
         self.new_children.lock().exist(committed, own)
+    }
+
+    pub(super) fn committed_catalog(&self) -> Arc<Catalog> {
+        self.pending.lock().committed.clone()
+    }
+
+    /// Gives the routines the [exact](super::lagging) catalog. Their transaction follows later.
+    pub(super) async fn catch_up(&self) -> SqlResult<()> {
+        let lagging = self.committed_catalog();
+        if !self.lag.affects(&lagging) {
+            return Ok(());
+        }
+        let exact = self.lag.exact(&self.workspace, &lagging).await?;
+        let replace = |state: &mut Pending| {
+            for catalog in [&mut state.catalog, &mut state.committed] {
+                if self.lag.affects(catalog) {
+                    catalog.clone_from(&exact);
+                }
+            }
+        };
+        replace(&mut self.pending.lock());
+        self.blocks.lock().iter_mut().for_each(replace);
+        Ok(())
     }
 
     fn is_changing(&self) -> bool {
@@ -294,8 +320,9 @@ impl TransactionState {
     /// Tells its routines which catalogs it has now.
     pub(super) fn show_catalogs(&self) {
         let mut pending = self.host.pending.lock();
+        let is_ahead = pending.has_changed || pending.committed.version > self.before.version;
         // All threads share the reference count of a catalog.
-        if !pending.has_changed && !pending.has_catalogs_of(self) {
+        if !is_ahead && !pending.has_catalogs_of(self) {
             pending.catalog.clone_from(&self.catalog);
             pending.committed.clone_from(&self.before);
         }
@@ -303,6 +330,7 @@ impl TransactionState {
 
     /// Takes over the schema changes of its routines. Returns whether there were any.
     pub(super) fn take_nested_changes(&mut self) -> bool {
+        self.follow_catch_up();
         let mut pending = self.host.pending.lock();
         if pending.has_changed {
             self.changes.append(&mut pending.changes);

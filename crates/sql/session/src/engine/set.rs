@@ -133,7 +133,7 @@ impl EngineSession {
     async fn commit_token(&mut self) -> SqlResult<String> {
         self.needs_block("SHOW meridian.commit_token")?;
         Box::pin(self.confirm_skipped_grants()).await?;
-        let open = self.transaction().await?;
+        let open = self.lagging_transaction().await?;
         // A replay would be another transaction, and the client would be told that this one is not
         // committed.
         open.log.forbid_replay(NoReplay::Used("meridian.commit_token"));

@@ -32,7 +32,9 @@ impl Engine {
     /// those in it. The transaction can then only be replayed.
     async fn refresh(&self, open: &mut TransactionState, may_lag: bool) -> SqlResult<bool> {
         let min_start = open.scope.held.take_outdated().unwrap_or_default();
-        (open.locked, open.is_refreshing, open.lags) = (open.locks.all(), true, false);
+        open.follow_catch_up();
+        open.host.lag.end();
+        (open.locked, open.is_refreshing) = (open.locks.all(), true);
         open.workspace.refresh(min_start).await?;
         let (latest, lags) = match may_lag {
             true => self.sufficient_catalog(&open.workspace, &open.before).await?,
@@ -42,7 +44,10 @@ impl Engine {
                 false,
             ),
         };
-        (open.is_refreshing, open.lags) = (!open.follow_catalog(&latest), lags);
+        open.is_refreshing = !open.follow_catalog(&latest);
+        if lags {
+            open.host.lag.begin(self, &latest);
+        }
         open.has_fresh_snapshot = open.begin.at.is_none();
         Ok(!open.is_refreshing)
     }

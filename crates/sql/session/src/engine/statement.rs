@@ -18,6 +18,7 @@ use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::frame::{Frame, parameter_values};
 use super::group::is_plain;
+use super::lagging::needs_exact_catalog;
 use super::locked_rows::LockedRows;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
@@ -115,8 +116,8 @@ impl EngineSession {
             // The cursor was checked when it was opened, but its functions run statements.
             self.follow_privileges().await?;
         }
-        if self.lags() && takes_snapshot(tree) && !matches!(tree, ast::Statement::Dml(_)) {
-            Box::pin(self.catch_up()).await?;
+        if self.lags() && needs_exact_catalog(tree) {
+            self.catch_up().await?;
         }
         match tree {
             ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params).await,
@@ -146,7 +147,8 @@ impl EngineSession {
 
     /// The frame of a statement, in a transaction that begins now if there is none.
     pub(super) async fn frame(&mut self, prepared: &Arc<Prepared>, params: Vec<Datum>) -> SqlResult<Frame> {
-        self.transaction().await?;
+        self.lagging_transaction().await?;
+        self.catch_up_for(prepared).await?;
         self.frame_after(prepared, params, Effects::default(), 0)
     }
 
@@ -230,8 +232,8 @@ impl EngineSession {
             let expected = self.expected(prepared, &params, inserted);
             self.begin_transaction(expected).await?;
         }
-        if self.lags() && !self.ignores_temporary_objects(prepared) {
-            Box::pin(self.catch_up()).await?;
+        if self.lags() {
+            Box::pin(self.catch_up_for(prepared)).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (self.block.group.values(), 0, Contender::default());
         let is_autocommit = self.block.is_autocommit();
@@ -451,7 +453,11 @@ impl EngineSession {
             && open.take_nested_changes()
         {
             if open.is_read_committed() {
-                Box::pin(open.lock_changed_tables(&self.engine, &frame.env, false)).await?;
+                let env = Env {
+                    catalog: open.caught_up(frame.env.catalog.clone()),
+                    ..(*frame.env).clone()
+                };
+                Box::pin(open.lock_changed_tables(&self.engine, &env, false)).await?;
             }
             if self.block.is_explicit() {
                 Box::pin(self.engine.note_discards(open)).await?;

@@ -63,10 +63,8 @@ pub(super) struct TransactionState {
     /// The memory budget of its session.
     budget: Arc<Budget>,
     pub(super) catalog: Arc<Catalog>,
-    /// The committed catalog of its snapshot.
+    /// The committed catalog of its snapshot. It may [lack](super::lagging) temporary objects.
     pub(super) before: Arc<Catalog>,
-    /// Whether that [lacks](super::lagging) changes of temporary objects.
-    pub(super) lags: bool,
     pub(super) followed: Followed,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
@@ -158,7 +156,7 @@ impl Engine {
         let mut open = self
             .open_for(begin, &locks, held, budget, Arc::default(), Vec::new())
             .await?;
-        self.catch_up(&mut open).await?;
+        open.catch_up().await?;
         Ok(open)
     }
 
@@ -189,7 +187,7 @@ impl Engine {
                 expected,
             )
             .await?;
-        self.catch_up(&mut open).await?;
+        open.catch_up().await?;
         open.concurrency = old.concurrency;
         open.sequences = old.sequences.clone();
         open.trigger_effects.clone_from(&old.trigger_effects);
@@ -233,12 +231,14 @@ impl Engine {
             cursors,
             &catalog,
         );
+        if lags {
+            host.lag.begin(self, &catalog);
+        }
         Ok(TransactionState {
             txn: workspace.clone(),
             workspace,
             begin,
             before: catalog.clone(),
-            lags,
             followed: Followed::new(self),
             catalog,
             scope: Arc::new(TransactionScope::new(held)),

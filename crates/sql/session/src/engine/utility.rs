@@ -359,7 +359,10 @@ impl EngineSession {
             // The checks must see what was committed since the last statement.
             Box::pin(self.refresh()).await?;
         }
-        let catalog = self.transaction().await?.catalog.clone();
+        let catalog = match names {
+            [] => self.lagging_transaction().await?.catalog.clone(),
+            _ => self.transaction().await?.catalog.clone(),
+        };
         set_modes(
             &mut self.block.constraints,
             &catalog,

@@ -35,11 +35,15 @@ impl EngineSession {
 
     /// The transaction with its exact catalog. It begins now if there is none.
     pub(in crate::engine) async fn transaction(&mut self) -> SqlResult<&mut TransactionState> {
+        let open = self.lagging_transaction().await?;
+        open.catch_up().await?;
+        Ok(open)
+    }
+
+    /// The same with a catalog that may [lag](crate::engine::lagging).
+    pub(in crate::engine) async fn lagging_transaction(&mut self) -> SqlResult<&mut TransactionState> {
         if self.open.is_none() {
             Box::pin(self.begin_transaction(Vec::new())).await?;
-        }
-        if self.lags() {
-            Box::pin(self.catch_up()).await?;
         }
         self.open.as_mut().ok_or_else(no_transaction)
     }
@@ -81,7 +85,7 @@ impl EngineSession {
             open.limit();
         }
         for step in std::mem::take(&mut self.block.pending_locks) {
-            self.engine.catch_up(&mut open).await?;
+            open.catch_up().await?;
             let frame = self.engine.frame_of(&step, &open);
             Box::pin(open.lock_tables(&frame)).await?;
             if is_signal(&step) {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::presumed::Presumed;
 use super::shared::{SharedTemplates, Templates};
-use super::{Plannable, Properties, StatementPlan};
+use super::{Plannable, Properties, StatementPlan, trial};
 use crate::engine::client::{EngineSession, search_path_of};
 use crate::engine::frame::Frame;
 use crate::engine::removers::note_targets;
@@ -34,6 +34,8 @@ pub(in crate::engine) struct Validity {
     temporary_schema: Option<Oid>,
     user: String,
     roles: Arc<Roles>,
+    /// The last catalog in which the statement was found to ignore temporary objects.
+    ignores_in: Mutex<Weak<Catalog>>,
 }
 
 impl Validity {
@@ -45,6 +47,7 @@ impl Validity {
             temporary_schema: context.temporary_schema,
             user: context.user.clone(),
             roles: context.roles.clone(),
+            ignores_in: Mutex::default(),
         }
     }
 
@@ -59,17 +62,27 @@ impl Validity {
 
     /// Whether it holds for a statement with these properties, whichever temporary objects other
     /// sessions have created, changed or dropped since this catalog.
-    pub(super) fn ignores_temporary_objects(
+    pub(in crate::engine) fn ignores_temporary_objects(
         &self,
         properties: &Properties,
         catalog: &Arc<Catalog>,
         context: &Context,
     ) -> bool {
+        if context.temporary_schema.is_some() || !self.holds(catalog, context) {
+            return false;
+        }
+        if std::ptr::eq(self.ignores_in.lock().as_ptr(), Arc::as_ptr(catalog)) {
+            return true;
+        }
         let mut all = std::iter::successors(Some(self), |validity| validity.binding.as_deref());
-        !properties.may_read_catalog
-            && context.temporary_schema.is_none()
-            && self.holds(catalog, context)
-            && !all.any(|validity| validity.basis.may_have_temporary_objects(catalog))
+        let ignores = !all.any(|validity| validity.basis.may_have_temporary_objects(catalog))
+            && trial::passes(context, catalog, |env| {
+                Ok(!properties.catalog_reads.are_possible(env))
+            });
+        if ignores {
+            *self.ignores_in.lock() = Arc::downgrade(catalog);
+        }
+        ignores
     }
 
     fn holds_in(&self, catalog: &Arc<Catalog>) -> bool {

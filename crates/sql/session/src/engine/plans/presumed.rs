@@ -10,14 +10,14 @@ use meridian_sql_ir::catalog::{Basis, Catalog};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_optimizer::PlanCacheMode;
 use meridian_sql_parser::ast::{self, Dml, Literal};
-use meridian_sql_types::roles::SharedDirectory;
 use meridian_sql_types::session::{Prepared, Statement, is_misdescribed, misdescribed};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::cache::{PlanCache, Validity};
 use super::literals::normalize;
 use super::shared::Lookup;
 use super::templates::Template;
+use super::trial::{self, unaudited};
 use super::{Bound, Destination, Plannable, StatementPlan};
 use crate::engine::block::Arrival;
 use crate::engine::client::{EngineSession, search_path_of};
@@ -165,32 +165,6 @@ impl PlanCache {
     }
 }
 
-/// The audit log must not hear of a refusal by a catalog that may be outdated.
-fn unaudited(context: &Context, catalog: &Arc<Catalog>) -> Env {
-    let context = Context {
-        directory: SharedDirectory::default(),
-        ..context.clone()
-    };
-    Env::new(Arc::new(context), catalog.clone())
-}
-
-/// Binds a statement on trial. See [`Validity::ignores_temporary_objects`].
-fn binds_without_temporary_objects(prepared: &Prepared, context: &Context, catalog: &Arc<Catalog>) -> bool {
-    let Some(ast::Statement::Dml(dml)) = syntax::tree(&prepared.statement) else {
-        return false;
-    };
-    let (env, objects) = (unaudited(context, catalog), &context.objects);
-    let notices = objects.take_notices();
-    let (bound, basis) = Basis::of_call(catalog, || {
-        bind(&prepared.statement, dml, &prepared.parameters, &env)
-    });
-    // The binding that follows repeats its notices and its error.
-    objects.take_notices();
-    notices.into_iter().for_each(|notice| objects.notify(notice));
-    let validity = Validity::new(basis, context);
-    bound.is_ok_and(|(_, bound)| validity.ignores_temporary_objects(&bound.properties, catalog, context))
-}
-
 /// Binds a statement for both its description and its plan.
 fn bind(statement: &Arc<Statement>, dml: &Dml, given: &[Oid], env: &Env) -> SqlResult<(Prepared, Bound)> {
     let path = search_path_of(&env.context, &env.catalog);
@@ -244,24 +218,17 @@ impl EngineSession {
         }
     }
 
-    /// Whether a statement may be described while its transaction [lags](crate::engine::lagging).
-    pub(in crate::engine) fn may_describe_lagging(&self, prepared: &Prepared) -> bool {
-        let open = self.open.as_ref();
-        open.is_some_and(|open| binds_without_temporary_objects(prepared, &self.context, &open.catalog))
-    }
-
-    /// Whether it may run then.
-    pub(in crate::engine) fn ignores_temporary_objects(&self, prepared: &Arc<Prepared>) -> bool {
-        let Some(open) = &self.open else { return false };
-        let (catalog, context) = (&open.catalog, &*self.context);
-        // A field of a composite parameter may name any object.
-        if prepared.parameters.iter().any(|ty| catalog.holds_names(*ty)) {
-            return false;
-        }
+    /// Whether a statement may run with a catalog that [lags](crate::engine::lagging).
+    pub(in crate::engine) fn ignores_temporary_objects(
+        &self,
+        prepared: &Arc<Prepared>,
+        catalog: &Arc<Catalog>,
+    ) -> bool {
+        let context = &*self.context;
         let Some(presumed) = self.plans.presumed.as_ref().filter(|it| it.is_of(prepared)) else {
             let ignores = |plan: &StatementPlan| plan.ignores_temporary_objects(catalog, context);
             return self.cached_plan(prepared, catalog, ignores).is_some()
-                || binds_without_temporary_objects(prepared, context, catalog);
+                || trial::statement(prepared, context, catalog);
         };
         let bound = match &presumed.source {
             Source::Own(bound) => bound.as_deref(),

@@ -167,6 +167,11 @@ impl Planned {
             && self.statement.assumptions.hold(frame)
     }
 
+    /// See [`Validity::ignores_temporary_objects`].
+    pub(super) fn ignores_temporary_objects(&self, env: &Env) -> bool {
+        (self.validity).ignores_temporary_objects(&self.statement.properties, &env.catalog, &env.context)
+    }
+
     /// The expression that is all that it computes, if that needs no executor.
     pub(super) fn simple(&self) -> Option<&Expr> {
         let needs_run = self.expression()?.can_wait || !self.statement.properties.implied_reads.is_empty();

@@ -26,6 +26,7 @@ use super::statements::Reading;
 use super::{Embedded, Spi, Subtransaction};
 use crate::engine::cursor::Caller;
 use crate::engine::frame::Frame;
+use crate::engine::plans::may_read_catalog;
 use crate::syntax;
 
 impl plpgsql::Spi for Spi {
@@ -49,8 +50,18 @@ impl plpgsql::Spi for Spi {
         if fits(from, to) {
             return Ok(None);
         }
-        let (generation, env) = self.with_state(|state| (state.generation.clone(), state.env.clone()))?;
-        generation.cast(from, to, &env).map(Some)
+        match self.present_cast(from, to)? {
+            (cast, _, false) => Ok(Some(cast)),
+            (_, _, true) => Err(SqlError::internal("a cast needs the exact catalog")),
+        }
+    }
+
+    fn lags(&self) -> bool {
+        self.has_lagged()
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async { self.level().host.catch_up().await })
     }
 
     fn frame(&self) -> SqlResult<Frame> {
@@ -107,8 +118,12 @@ impl plpgsql::Spi for Spi {
         if fits(from, to) || value.is_null() && to.oid.built_in().is_some() {
             return Ok(value);
         }
-        let (generation, env) = self.with_state(|state| (state.generation.clone(), state.env.clone()))?;
-        let (cast, row) = (generation.cast(from, to, &env)?, [value]);
+        let (mut cast, mut env, needs_exact_catalog) = self.present_cast(from, to)?;
+        if needs_exact_catalog {
+            self.catch_up().await?;
+            (cast, env, _) = self.present_cast(from, to)?;
+        }
+        let row = [value];
         match cast.can_wait {
             true => self.waiting(&cast, &row, &env).await,
             false => cast.expr.eval(&row, &env),
@@ -236,9 +251,20 @@ impl plpgsql::Frame for Frame {
 }
 
 impl Spi {
+    /// An assignment cast, what it runs with, and whether it would look at a catalog that lags.
+    fn present_cast(&self, from: Type, to: Type) -> SqlResult<(Arc<Simple>, Arc<Env>, bool)> {
+        let (generation, env, lags) =
+            self.with_state(|state| (state.generation.clone(), state.env.clone(), state.lags()))?;
+        let cast = generation.cast(from, to, &env)?;
+        let needs_exact_catalog = lags && may_read_catalog(&cast.expr, &env.catalog);
+        Ok((cast, env, needs_exact_catalog))
+    }
+
     /// What the plan of a query is. The implied reads of a simple one count from here on.
     fn expression_in(&self, present: &Present, query: &Embedded, variables: &dyn Variables) -> Expression {
-        let Some(planned) = query.planned(present, variables) else {
+        let planned = query.planned(present, variables);
+        let Some(planned) = planned.filter(|it| !present.lags || it.ignores_temporary_objects(&present.env))
+        else {
             return Expression::Unplanned;
         };
         let Some(simple) = planned.expression() else {

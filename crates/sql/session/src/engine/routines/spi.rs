@@ -76,6 +76,8 @@ pub(in crate::engine) struct Level {
 pub(super) struct Present {
     pub(super) env: Arc<Env>,
     pub(super) search_path: Arc<[Oid]>,
+    /// Whether its catalog [lags](crate::engine::lagging).
+    pub(super) lags: bool,
 }
 
 /// What the statements of a call can change.
@@ -243,7 +245,13 @@ impl Spi {
         self.with_state(|state| Present {
             env: state.env.clone(),
             search_path: state.generation.search_path.clone(),
+            lags: state.lags(),
         })
+    }
+
+    /// Whether the catalog of its last statement has lagged.
+    pub(super) fn has_lagged(&self) -> bool {
+        self.state.lock().lags()
     }
 
     /// Reads the state with which the next statement runs.
@@ -266,15 +274,25 @@ impl Spi {
         if Arc::ptr_eq(catalog, &state.env.catalog) && *requests == state.requests {
             return Ok(None);
         }
-        let mut context = with_requests(&level.context, &requests)?;
-        let mut created = pending.temporary.iter();
-        let schema = created.find_map(|(oid, _)| Some(catalog.object(*oid)?.schema()));
-        context.temporary_schema = schema.or(state.env.context.temporary_schema);
-        if let Some(roles) = &pending.roles {
-            context.roles = roles.clone();
-        }
+        let has_only_caught_up = state.lags()
+            && *requests == state.requests
+            && pending.temporary.is_empty()
+            && pending.roles.is_none();
+        // With a new context, each further call from the same plan would begin a generation.
+        let context = if has_only_caught_up {
+            state.env.context.clone()
+        } else {
+            let mut context = with_requests(&level.context, &requests)?;
+            let mut created = pending.temporary.iter();
+            let schema = created.find_map(|(oid, _)| Some(catalog.object(*oid)?.schema()));
+            context.temporary_schema = schema.or(state.env.context.temporary_schema);
+            if let Some(roles) = &pending.roles {
+                context.roles = roles.clone();
+            }
+            Arc::new(context)
+        };
         let env = Env {
-            context: Arc::new(context),
+            context,
             catalog: catalog.clone(),
             ..(*state.env).clone()
         };
@@ -346,6 +364,10 @@ impl State {
             env: Arc::new(env),
             requests,
         }
+    }
+
+    pub(super) fn lags(&self) -> bool {
+        self.level.host.lag.affects(&self.env.catalog)
     }
 }
 

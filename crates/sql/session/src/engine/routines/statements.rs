@@ -22,6 +22,7 @@ use crate::engine::cursor::{CountedRows, CursorPlan, LoopRows};
 use crate::engine::frame::Frame;
 use crate::engine::locked_rows::{LockedRows, LoopQuery};
 use crate::engine::plans::Plannable;
+use crate::engine::plans::trial::unaudited;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
 
@@ -410,13 +411,55 @@ impl Spi {
         body: Plannable<'_>,
         variables: &dyn Variables,
     ) -> SqlResult<(Arc<Planned>, Frame)> {
-        let mut frame = self.frame_for(&statement.prepared, self.present()?);
+        let mut present = self.present()?;
+        if present.lags {
+            let frame = self.frame_for(&statement.prepared, present);
+            if let Some(found) = Box::pin(self.planned_lagging(statement, body, variables, frame)).await {
+                return Ok(found);
+            }
+            self.catch_up().await?;
+            present = self.present()?;
+        }
+        let mut frame = self.frame_for(&statement.prepared, present);
         if let Some(planned) = statement.plan_for(&mut frame, variables) {
             return Ok((planned, frame));
         }
         let planned = Box::pin(statement.plan(frame.clone(), body, variables, &self.first_catalog)).await?;
         Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
         Ok((planned, frame))
+    }
+
+    /// The same in a frame that [lags](crate::engine::lagging). `None`: it needs the exact catalog,
+    /// with which it also repeats its notices and its error.
+    async fn planned_lagging(
+        &self,
+        statement: &Embedded,
+        body: Plannable<'_>,
+        variables: &dyn Variables,
+        mut frame: Frame,
+    ) -> Option<(Arc<Planned>, Frame)> {
+        if let Some(planned) = statement.plan_for(&mut frame, variables) {
+            return planned
+                .ignores_temporary_objects(&frame.env)
+                .then_some((planned, frame));
+        }
+        let on_trial = Frame {
+            env: Arc::new(unaudited(&frame.env.context, &frame.env.catalog)),
+            ..frame.clone()
+        };
+        let objects = &self.base.objects;
+        let mut notices = objects.take_notices();
+        let planned = statement
+            .plan(on_trial, body, variables, &self.first_catalog)
+            .await;
+        let planned = planned
+            .ok()
+            .filter(|planned| planned.ignores_temporary_objects(&frame.env));
+        notices.extend(objects.take_notices().into_iter().filter(|_| planned.is_some()));
+        notices.into_iter().for_each(|notice| objects.notify(notice));
+        let planned = planned?;
+        Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
+        Some((planned, frame))
     }
 
     pub(super) fn require_volatile(&self, command: &str) -> SqlResult<()> {

@@ -18,6 +18,8 @@ use super::{Embedded, Opened, RoutineRuntime, Spi};
 use crate::engine::describe::{analyzed_part, fields_of};
 use crate::engine::frame::Frame;
 use crate::engine::lock_table::{lock_altered, lock_requested};
+use crate::engine::modes::takes_snapshot;
+use crate::engine::plans::trial;
 use crate::engine::replay::NoReplay;
 use crate::engine::schema_change::command_name;
 use crate::engine::statement::Command;
@@ -50,6 +52,14 @@ impl Spi {
                 Tree::Ddl(ddl) => command_name(ddl),
                 _ => verb.clone(),
             })?;
+        }
+        if self.lags() {
+            let env = self.env()?;
+            // The others may name variables, or contain statements that a trial does not reach.
+            let is_simple = !takes_snapshot(tree) || matches!(tree, Tree::Close(_) | Tree::Deallocate(_));
+            if !(is_simple && trial::statement(&statement.prepared, &env.context, &env.catalog)) {
+                self.catch_up().await?;
+            }
         }
         let mut frame = self.frame_for(&statement.prepared, self.present()?);
         if let Some(body) = analyzed_part(tree) {

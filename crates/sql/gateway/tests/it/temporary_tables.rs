@@ -239,6 +239,11 @@ const OBSERVERS: &str = "
     SELECT by_declaration()
     SELECT by_dynamic_name()
     SELECT by_sql()
+    SELECT by_final_function(x_name()) IS NOT NULL
+    SELECT by_bound()
+    INSERT INTO keyed VALUES (1) RETURNING tableoid = 'keyed_true'::regclass
+    INSERT INTO layered VALUES (1) RETURNING tableoid = 'layer_true'::regclass
+    INSERT INTO indexed VALUES (1), (1) ON CONFLICT DO NOTHING; SELECT count(*) = 1 FROM indexed; DELETE FROM indexed
     CALL by_output(NULL)
     EXECUTE echo(to_regclass(x_name()) IS NOT NULL)
     DECLARE c CURSOR WITH HOLD FOR SELECT has_x(); FETCH c; CLOSE c
@@ -262,6 +267,17 @@ const HIDDEN_LOOKS: &str = "
         EXCEPTION WHEN undefined_table THEN RETURN false; WHEN feature_not_supported THEN RETURN true; END $$;
     CREATE FUNCTION by_sql() RETURNS bool LANGUAGE sql AS 'SELECT 1; SELECT to_regclass(x_name()) IS NOT NULL';
     CREATE PROCEDURE by_output(OUT seen bool) LANGUAGE plpgsql AS 'BEGIN seen := has_x(); END';
+    CREATE AGGREGATE by_final_function(text) (sfunc = textcat, stype = text, finalfunc = to_regclass);
+    CREATE FUNCTION lie(int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN by_expression(); END';
+    CREATE TABLE keyed (id int) PARTITION BY LIST (lie(id));
+    CREATE TABLE keyed_true PARTITION OF keyed FOR VALUES IN (true); CREATE TABLE keyed_rest PARTITION OF keyed DEFAULT;
+    CREATE FUNCTION by_bound() RETURNS bool LANGUAGE plpgsql AS 'BEGIN
+        INSERT INTO keyed_true VALUES (1); RETURN true; EXCEPTION WHEN check_violation THEN RETURN false; END';
+    CREATE TABLE layered (id int) PARTITION BY LIST (id);
+    CREATE TABLE layer PARTITION OF layered DEFAULT PARTITION BY LIST (lie(id));
+    CREATE TABLE layer_true PARTITION OF layer FOR VALUES IN (true); CREATE TABLE layer_rest PARTITION OF layer DEFAULT;
+    CREATE TABLE indexed (id int) PARTITION BY LIST (id); CREATE TABLE indexed_all PARTITION OF indexed DEFAULT;
+    CREATE UNIQUE INDEX ON indexed_all (id) WHERE lie(id);
     PREPARE echo (bool) AS SELECT $1;
     CREATE TABLE hits (n int);
     CREATE FUNCTION hit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO hits VALUES (1); RETURN NULL; END';

@@ -54,7 +54,8 @@ pub(super) enum Term {
     Subpartitioned(Oid),
     /// The parent of a partition with a BEFORE trigger for rows that it has not inherited.
     OwnTrigger(Oid),
-    /// The parent of a partition with a check, or with any trigger that it has not inherited.
+    /// The parent of a partition with a check, an expression in its partition key, or a trigger or
+    /// the expression of an index that it has not inherited.
     OwnRules(Oid),
     /// An enum, a domain, an array of one, or the object that defines any other type.
     UsesType(Oid),
@@ -141,7 +142,12 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
                         .map(|slot| Term::Partition(of.parent, slot)),
                 );
                 terms.extend(table.is_partitioned().then_some(Term::Subpartitioned(of.parent)));
-                if !table.checks.is_empty() || table.triggers.iter().any(|it| it.inherited_from.is_none()) {
+                let mut own_indexes = table.indexes.iter().filter(|it| it.inherited_from.is_none());
+                if !table.checks.is_empty()
+                    || table.triggers.iter().any(|it| it.inherited_from.is_none())
+                    || own_indexes.any(|it| it.expressions().next().is_some())
+                    || (table.partition_key.iter()).any(|it| it.expressions().next().is_some())
+                {
                     terms.push(Term::OwnRules(of.parent));
                 }
                 let is_own = |it: &Trigger| {

@@ -88,7 +88,7 @@ impl Catalog {
         self.descendants_with(table, Term::OwnTrigger)
     }
 
-    /// Its descendants that have a check, or any trigger of their own.
+    /// Its descendants that have a check, or any trigger or other expression of their own.
     pub fn descendants_with_rules(&self, table: &Table) -> Vec<&Table> {
         self.descendants_with(table, Term::OwnRules)
     }

@@ -77,7 +77,8 @@ impl CatalogReads {
     pub(super) fn are_possible(&self, env: &Env) -> bool {
         let mut bound = BTreeSet::new();
         let mut test = |table: &Table, _: Event, is_bound: bool| {
-            let is_plain = is_bound && table.triggers.is_empty();
+            let is_plain =
+                is_bound && table.triggers.is_empty() && !table.is_partitioned() && table.parent().is_none();
             !is_plain
                 && bound.insert(table.oid)
                 && (bound.len() > MAX_TABLES || !matches!(table_may_read(table, env), Ok(false)))
@@ -97,7 +98,12 @@ fn may_read(node: &Expr, catalog: &Catalog) -> bool {
         Kind::Call { function, .. }
         | Kind::VariadicCall { function, .. }
         | Kind::Quantified { function, .. } => function,
-        Kind::Routine { callee, .. } => return catalog.is_temporary_schema(callee.routine.schema),
+        Kind::Routine { callee, .. } => {
+            // The functions of an aggregate may be built-in ones, and are no children of its call.
+            let mut steps = callee.fold.iter().flat_map(|it| [&it.transition, &it.finish]);
+            return catalog.is_temporary_schema(callee.routine.schema)
+                || steps.any(|step| may_read_catalog(step, catalog));
+        }
         _ => return false,
     };
     match function.implementation {
@@ -116,12 +122,15 @@ fn rules_may_read(rules: &TableRules, catalog: &Catalog) -> bool {
     let computed = rules.generated.iter().chain(&rules.exclusions);
     let of_indexes = (rules.indexes.iter()).flat_map(|(keys, predicate)| keys.iter().chain(predicate));
     let mut stored = computed.map(|(_, expr)| expr).chain(of_indexes);
-    // Their routines cannot wait, and so cannot catch up.
-    let mut is_open = |node: &Expr| matches!(node.kind, Kind::Routine { .. }) || may_read(node, catalog);
     rules
         .conditions()
         .any(|condition| may_read_catalog(condition, catalog))
-        || stored.any(|expr| expr.any(&mut is_open))
+        || stored.any(|expr| may_read_detached(expr, catalog))
+}
+
+/// For an expression whose routines cannot wait, and so cannot catch up.
+fn may_read_detached(expr: &Expr, catalog: &Catalog) -> bool {
+    expr.any(&mut |node| matches!(node.kind, Kind::Routine { .. }) || may_read(node, catalog))
 }
 
 /// For all that the executor binds or looks up when a write reaches a table.
@@ -135,6 +144,13 @@ fn table_may_read(table: &Table, env: &Env) -> SqlResult<bool> {
     {
         if may_read_catalog(&StoredDefinitions.default(table, column, env)?, catalog) {
             return Ok(true);
+        }
+    }
+    for keyed in std::iter::once(table).chain(catalog.ancestors(table)) {
+        for text in keyed.partition_key.iter().flat_map(|key| key.expressions()) {
+            if may_read_detached(&StoredDefinitions.expression(text, keyed, env)?, catalog) {
+                return Ok(true);
+            }
         }
     }
     let has_temporary_function = table.triggers.iter().any(|trigger| {

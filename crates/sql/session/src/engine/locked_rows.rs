@@ -142,7 +142,7 @@ impl LockedRows {
             .then(|| Refill::new(candidates.clone(), query, skipped));
         Self {
             workspace: origin.workspace.clone(),
-            origin: Some(origin).filter(|_| candidates.is_deferred() || refill.is_some()),
+            origin: (candidates.is_deferred() || refill.is_some()).then_some(origin),
             candidates,
             refill,
             epoch,

@@ -289,7 +289,7 @@ async fn open_noting(
         let rows = frame.run.buffered(query.part(), env).await?;
         SqlResult::Ok((rows, query.take_candidates(), query))
     };
-    let may_repeat = |query: &Deferrable| !query.may_write(&env.catalog);
+    let may_repeat = |query: &Deferrable| !query.has_session_locks && !query.may_write(&env.catalog);
     let query = origin.query.clone().filter(|query| {
         noting.is_deferred || noting.continues && (query.has_certain_partners || may_repeat(query))
     });

@@ -411,3 +411,15 @@ async fn a_volatile_query_rechecks_a_later_row_with_the_columns_that_it_joins() 
     );
     read_committed(&script).await;
 }
+
+#[tokio::test]
+async fn a_joined_column_that_fails_takes_no_advisory_lock_twice() {
+    let script = format!(
+        "{ROWS}
+        a: BEGIN; DECLARE k CURSOR FOR SELECT pg_try_advisory_lock(id), CASE WHEN id <> 2 THEN y END FROM t \
+            LEFT JOIN (SELECT x AS id, 2 / (x - 2) AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
+        a: FETCH ALL k => t|NULL t|NULL t|2
+        a: SELECT pg_advisory_unlock(1), pg_advisory_unlock(1) => t|f"
+    );
+    read_committed(&script).await;
+}

@@ -174,6 +174,11 @@ impl Node {
         let network = without_address
             .with_caller_address(&start.node.address)
             .with_voters(&journals);
+        let network = if is_process {
+            network.with_probes()
+        } else {
+            network
+        };
         let mut env = Env::new(
             identity.node.clone(),
             start.node.region.clone(),

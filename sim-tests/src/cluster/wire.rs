@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use meridian_rpc::network::{Connect, channel_over, tuned};
+use meridian_rpc::network::{Connect, Silence, channel_over, tuned};
 use meridian_rpc::{Dialer, listen::Io};
 use meridian_types::NodeName;
 use parking_lot::Mutex;
@@ -60,13 +60,15 @@ impl SimDialer {
 
     /// A channel to the host, which connects when it is first used.
     pub fn channel(&self, host: &str) -> Option<Channel> {
-        let endpoint = Endpoint::from_shared(format!("http://{host}:{PORT}")).ok()?;
+        Some(channel_over(&endpoint(host)?, self.connector(host)))
+    }
+
+    fn connector(&self, host: &str) -> Connect {
         let (host, dialer) = (Arc::<str>::from(host), self.clone());
-        let connect: Connect = Box::new(move |_| {
+        Box::new(move |_| {
             let (host, dialer) = (host.clone(), dialer.clone());
             Box::pin(async move { Ok(Box::pin(dialer.connect(host).await?) as Io) })
-        });
-        Some(channel_over(&tuned(endpoint), connect))
+        })
     }
 
     async fn connect(&self, host: Arc<str>) -> io::Result<Wire> {
@@ -104,6 +106,16 @@ impl Dialer for SimDialer {
     fn dial(&self, node: &NodeName) -> Option<Channel> {
         self.channel(&node.0)
     }
+
+    fn dial_probed(&self, node: &NodeName, silence: &Silence) -> Option<Channel> {
+        Some(silence.channel(endpoint(&node.0)?, self.connector(&node.0)))
+    }
+}
+
+fn endpoint(host: &str) -> Option<Endpoint> {
+    Endpoint::from_shared(format!("http://{host}:{PORT}"))
+        .ok()
+        .map(tuned)
 }
 
 /// One end of a connection.

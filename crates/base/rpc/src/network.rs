@@ -6,6 +6,7 @@
 
 mod connector;
 pub mod links;
+mod silence;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,12 +34,14 @@ use crate::members;
 use links::{Links, Route};
 
 pub use connector::{Connect, Encryption, again_if_unsent, channel_over};
+pub use silence::Silence;
 
 /// A connection that answers no ping for this long counts as broken. Without pings, a stream would
 /// stay silent forever after a partition.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Flow-control windows: one full transaction per stream, several per connection.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
@@ -58,6 +61,11 @@ pub trait Dialer: Send + Sync + 'static {
 
     /// A channel that carries only one client's calls.
     fn dial_for_client(&self, node: &NodeName) -> Option<Channel> {
+        self.dial(node)
+    }
+
+    /// A channel whose connections break when they leave a probe unanswered ([`Silence::channel`]).
+    fn dial_probed(&self, node: &NodeName, _silence: &Silence) -> Option<Channel> {
         self.dial(node)
     }
 
@@ -89,22 +97,24 @@ impl TcpDialer {
         Self { encryption, ..self }
     }
 
-    fn connect(&self, endpoint: &Endpoint) -> Channel {
-        match &self.encryption {
-            Some(encryption) => encryption.channel(endpoint),
-            None => endpoint.connect_lazy(),
-        }
+    fn connector(&self) -> Connect {
+        connector::tcp(self.encryption.clone())
     }
 
     fn endpoint(&self, node: &NodeName) -> Option<Endpoint> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.addresses.get(node)?)).ok()?;
-        Some(tuned(endpoint))
+        Some(match self.encryption {
+            Some(_) => tuned(endpoint),
+            // This time includes the lookup of the name, which can be slow. The connector limits
+            // the rest.
+            None => tuned(endpoint).connect_timeout(LOOKUP_TIMEOUT),
+        })
     }
 }
 
 impl Dialer for TcpDialer {
     fn dial(&self, node: &NodeName) -> Option<Channel> {
-        Some(self.connect(&self.endpoint(node)?))
+        Some(channel_over(&self.endpoint(node)?, self.connector()))
     }
 
     fn dial_for_client(&self, node: &NodeName) -> Option<Channel> {
@@ -112,7 +122,11 @@ impl Dialer for TcpDialer {
             .endpoint(node)?
             .initial_stream_window_size(CLIENT_STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CLIENT_CONNECTION_WINDOW_BYTES);
-        Some(self.connect(&endpoint))
+        Some(channel_over(&endpoint, self.connector()))
+    }
+
+    fn dial_probed(&self, node: &NodeName, silence: &Silence) -> Option<Channel> {
+        Some(silence.channel(self.endpoint(node)?, self.connector()))
     }
 
     fn with_address(&self, node: &NodeName, address: &str) -> Option<Box<dyn Dialer>> {
@@ -150,7 +164,9 @@ struct Inner {
     map: watch::Receiver<Arc<RangeMap>>,
     local: LocalNodes,
     dialer: Arc<dyn Dialer>,
-    channels: Mutex<BTreeMap<NodeName, Channel>>,
+    /// Whether a failure detector probes the nodes that are called.
+    has_probes: bool,
+    channels: Mutex<BTreeMap<NodeName, (Channel, Silence)>>,
     links: Links,
 }
 
@@ -165,6 +181,7 @@ impl Network {
                 map: watch::channel(Arc::default()).1,
                 local,
                 dialer,
+                has_probes: false,
                 links: Links::new(identity.node.clone()),
                 channels: Mutex::default(),
             }),
@@ -191,26 +208,36 @@ impl Network {
         if let Ok(value) = HeaderValue::from_str(value) {
             headers.insert(name, value);
         }
-        self.with(headers, self.map())
+        self.with(|inner| inner.headers = headers)
     }
 
     /// The same network, but it also reaches the members in this map that the dialer does not know.
     #[must_use]
     pub fn with_members(&self, map: watch::Receiver<Arc<RangeMap>>) -> Self {
-        self.with(self.inner.headers.clone(), map)
+        self.with(|inner| inner.map = map)
     }
 
-    fn with(&self, headers: HeaderMap, map: watch::Receiver<Arc<RangeMap>>) -> Self {
+    /// The same network for a node with a failure detector, whose probes take the place of pings.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_probes(&self) -> Self {
+        self.with(|inner| inner.has_probes = true)
+    }
+
+    fn with(&self, change: impl FnOnce(&mut Inner)) -> Self {
+        let mut inner = Inner {
+            identity: self.inner.identity.clone(),
+            headers: self.inner.headers.clone(),
+            map: self.map(),
+            local: self.inner.local.clone(),
+            dialer: self.inner.dialer.clone(),
+            has_probes: self.inner.has_probes,
+            links: Links::new(self.node().clone()),
+            channels: Mutex::default(),
+        };
+        change(&mut inner);
         Self {
-            inner: Arc::new(Inner {
-                identity: self.inner.identity.clone(),
-                headers,
-                map,
-                local: self.inner.local.clone(),
-                dialer: self.inner.dialer.clone(),
-                links: Links::new(self.node().clone()),
-                channels: Mutex::default(),
-            }),
+            inner: Arc::new(inner),
         }
     }
 
@@ -308,12 +335,23 @@ impl Inner {
 
     fn channel(&self, node: &NodeName) -> Option<Channel> {
         let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(node) {
+        if let Some((channel, _)) = channels.get(node) {
             return Some(channel.clone());
         }
-        let channel = self.dial(node, |dialer| dialer.dial(node))?;
-        channels.insert(node.clone(), channel.clone());
+        let silence = Silence::default();
+        let channel = if self.has_probes {
+            self.dial(node, |dialer| dialer.dial_probed(node, &silence))?
+        } else {
+            self.dial(node, |dialer| dialer.dial(node))?
+        };
+        channels.insert(node.clone(), (channel.clone(), silence));
         Some(channel)
+    }
+
+    fn note_probe(&self, node: &NodeName) {
+        if let Some((_, silence)) = self.channels.lock().get(node) {
+            silence.begin();
+        }
     }
 }
 
@@ -427,6 +465,10 @@ impl Transport {
             }
             Route::Closed => return None,
         };
+        // A probe that goes to a relay has another path by now. The relay passes it on from here.
+        if request.uri().path() == links::PROBE_PATH {
+            self.network.note_probe(&self.target);
+        }
         Some(Box::pin(async move {
             std::future::poll_fn(|cx| channel.poll_ready(cx)).await?;
             channel.call(request).await

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use meridian_rpc::Env;
-use meridian_rpc::network::links::{Fitness, Route};
+use meridian_rpc::network::links::{Fitness, PROBE_PATH, Route};
 use meridian_types::{Interval, NodeName, Timestamp};
 use tokio::time::{Instant, sleep};
 use tonic::body::Body;
@@ -16,8 +16,6 @@ use tonic::body::Body;
 use super::outliers::{Report, Timing};
 use super::peers::{Group, is_majority};
 
-/// The path of a probe. The refusal of an older program shows as well that the link works.
-pub(super) const PROBE_PATH: &str = "/meridian.internal.v1.Links/Probe";
 /// A relay adds this to the answer of the target, which sets it apart from the relay's own refusal.
 pub(super) const RELAYED: &str = "meridian-relayed";
 const PROCESS: &str = "meridian-process";

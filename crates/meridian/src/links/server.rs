@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
-use meridian_rpc::network::links::{self, Route};
+use meridian_rpc::network::links::{self, PROBE_PATH, Route};
 use meridian_rpc::{Connection, Identity, KvError, guard};
 use meridian_tls::Peer;
 use tokio_util::sync::CancellationToken;
@@ -20,7 +20,7 @@ use tonic::server::NamedService;
 use tower::Service;
 
 use super::Detector;
-use super::probe::{Answer, PROBE_PATH, RELAYED};
+use super::probe::{Answer, RELAYED};
 use crate::front::KV;
 
 /// The service for probes and relayed calls. It stands beside the node's access control, which

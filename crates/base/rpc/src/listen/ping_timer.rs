@@ -1,7 +1,7 @@
 //! Lets the pings of a server rest during quiescence.
 //!
 //! A server pings to free what a lost caller holds, for which no request waits in a quiescent
-//! process. Callers keep pinging, so they notice a broken connection as soon as ever.
+//! process.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,4 @@
-//! Opens connections other than plain TCP: encrypted, embedded or simulated ones.
+//! Opens the connections of a channel: plain, encrypted, embedded or simulated ones.
 
 use std::io;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, Service, ServiceExt};
 
+use super::CONNECT_TIMEOUT;
 use crate::listen::Io;
 
 /// How connections are encrypted.
@@ -35,12 +36,7 @@ pub enum Encryption {
 impl Encryption {
     /// A channel that connects on first use.
     pub fn channel(&self, endpoint: &Endpoint) -> Channel {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.enforce_http(false);
-        let encryption = self.clone();
-        let connect: Connect = Box::new(move |uri| encryption.clone().connect(tcp.clone(), uri).boxed());
-        channel_over(endpoint, connect)
+        channel_over(endpoint, tcp(Some(self.clone())))
     }
 
     async fn encrypt(&self, host: &str, stream: TcpStream) -> io::Result<Io> {
@@ -71,6 +67,22 @@ impl Encryption {
 
 /// Opens a connection for a channel.
 pub type Connect = Box<dyn Fn(Uri) -> BoxFuture<'static, Result<Io, BoxError>> + Send>;
+
+/// Opens connections over TCP.
+pub(super) fn tcp(encryption: Option<Encryption>) -> Connect {
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
+    tcp.enforce_http(false);
+    // The addresses of a name share this time, so that a silent one does not hide the others.
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    Box::new(move |uri| match encryption.clone() {
+        Some(encryption) => encryption.connect(tcp.clone(), uri).boxed(),
+        None => {
+            let stream = tcp.clone().oneshot(uri);
+            async { Ok(Box::pin(stream.await?.into_inner()) as Io) }.boxed()
+        }
+    })
+}
 
 /// A channel that calls `connect` on first use, and again after its connection breaks. It is not
 /// generic, because tonic compiles its client again for each type of connector.

@@ -19,6 +19,8 @@ use tonic::body::Body;
 
 use crate::dormant::Dormant;
 
+/// The path of a probe. The refusal of an older program shows as well that the link works.
+pub const PROBE_PATH: &str = "/meridian.internal.v1.Links/Probe";
 /// Comes before the path of a relayed call. An older program therefore refuses the call, instead of
 /// answering it in the place of another node.
 const RELAY_PATH: &str = "/meridian.internal.v1.Links/Relay";

@@ -13,6 +13,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use meridian_access::{Access, AccessService};
 use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
+use meridian_rpc::network::with_probes;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
 use meridian_types::{ClusterId, ClusterVersion, Member, Members, NodeName, RangeMap, millis};
@@ -175,7 +176,7 @@ impl Node {
             .with_caller_address(&start.node.address)
             .with_voters(&journals);
         let network = if is_process {
-            network.with_probes()
+            with_probes(&network)
         } else {
             network
         };

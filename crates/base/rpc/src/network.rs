@@ -34,7 +34,7 @@ use crate::members;
 use links::{Links, Route};
 
 pub use connector::{Connect, Encryption, again_if_unsent, channel_over};
-pub use silence::Silence;
+pub use silence::{Silence, with_probes};
 
 /// A connection that answers no ping for this long counts as broken. Without pings, a stream would
 /// stay silent forever after a partition.
@@ -215,13 +215,6 @@ impl Network {
     #[must_use]
     pub fn with_members(&self, map: watch::Receiver<Arc<RangeMap>>) -> Self {
         self.with(|inner| inner.map = map)
-    }
-
-    /// The same network for a node with a failure detector, whose probes take the place of pings.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_probes(&self) -> Self {
-        self.with(|inner| inner.has_probes = true)
     }
 
     fn with(&self, change: impl FnOnce(&mut Inner)) -> Self {
@@ -538,7 +531,8 @@ impl Service<Request<Body>> for Transport {
             request = request.map(|body| noting(body, self.network.local.activity.clone()));
         }
         let (route, calls) = self.network.links.for_call(&self.target, request.uri().path());
-        match self.send(&route, request) {
+        let sent = self.send(&route, request);
+        match sent.map(|answer| answer.map(silence::as_unavailable)) {
             // The client of a watch may send nothing for a long time.
             Some(answer) if is_of_client => {
                 let activity = self.network.local.activity.clone();

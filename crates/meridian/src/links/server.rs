@@ -72,6 +72,10 @@ impl LinkServer {
         let target = links::unwrap_at_relay(&mut request)
             .filter(|_| self.is_relay)
             .ok_or_else(|| Status::unimplemented("unknown call"))?;
+        if request.uri().path() == PROBE_PATH {
+            // The caller may cancel its probe. This node's own probes must then end the silence.
+            env.network.activity().note();
+        }
         let mut transport = env.network.transport(&target);
         if let Some(client) = connection.filter(|_| request.uri().path().starts_with(KV)) {
             // As behind a router, a client that reads no answers must stall only its own calls.

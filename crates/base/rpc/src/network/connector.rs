@@ -73,8 +73,8 @@ pub(super) fn tcp(encryption: Option<Encryption>) -> Connect {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     tcp.enforce_http(false);
-    // The addresses of a name share this time, so that a silent one does not hide the others.
-    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    // With encryption, the endpoint's timeout covers this and the handshake.
+    tcp.set_connect_timeout(encryption.is_none().then_some(CONNECT_TIMEOUT));
     Box::new(move |uri| match encryption.clone() {
         Some(encryption) => encryption.connect(tcp.clone(), uri).boxed(),
         None => {

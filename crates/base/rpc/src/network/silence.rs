@@ -10,18 +10,43 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures::future::{BoxFuture, maybe_done};
 use futures::{FutureExt, TryFutureExt};
+use http::Response;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
-use tonic::transport::{Channel, Endpoint};
+use tokio::time::sleep;
+use tonic::body::Body;
+use tonic::transport::{Channel, Endpoint, Error};
 
-use super::{Connect, channel_over};
+use super::{Connect, Network, channel_over, links};
 use crate::listen::Io;
 
 /// A connection on which nothing arrives for this long after a probe counts as broken.
 const MAX_SILENCE: Duration = Duration::from_millis(2_500);
-/// Pings remain for a node that is not probed, as it is no member. Probes come more often than this.
+/// The last part of that time. A process that was paused reads in it what has arrived meanwhile.
+const LAST_STEP: Duration = Duration::from_millis(100);
+/// Pings remain for connections without probes: while this node starts, to a node that is no member,
+/// or to one for which it only relays. Probes come more often than this, also during quiescence.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
+const BROKEN: &str = "the node answers no probe";
+
+/// The same network for a node with a failure detector, whose probes take the place of pings.
+pub fn with_probes(network: &Network) -> Network {
+    network.with(|inner| inner.has_probes = true)
+}
+
+/// Gives a call whose connection was broken for its silence the status `UNAVAILABLE`, which it would
+/// have after an unanswered ping.
+pub(super) fn as_unavailable(answer: Result<Response<Body>, Error>) -> Result<Response<Body>, Error> {
+    answer.or_else(|error| {
+        let mut causes = std::iter::successors(std::error::Error::source(&error), |error| error.source());
+        // HTTP/2 keeps only the kind and the text of the connection's error.
+        if causes.any(|cause| cause.to_string() == BROKEN) {
+            return Ok(links::broken().into_http());
+        }
+        Err(error)
+    })
+}
 
 /// Whether nothing has arrived on a channel since a probe. All clones share the state.
 #[derive(Clone, Default)]
@@ -54,7 +79,7 @@ impl Silence {
 struct Watched {
     io: Io,
     silence: Silence,
-    deadline: Option<Pin<Box<Sleep>>>,
+    deadline: Option<BoxFuture<'static, ()>>,
 }
 
 impl Watched {
@@ -64,12 +89,13 @@ impl Watched {
         if polled.is_ready() || !self.silence.0.load(Ordering::Relaxed) {
             return polled;
         }
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(MAX_SILENCE)));
+        let deadline = self.deadline.get_or_insert_with(|| {
+            let steps = sleep(MAX_SILENCE - LAST_STEP).then(|()| sleep(LAST_STEP));
+            // A broken connection may be polled again.
+            maybe_done(steps).boxed()
+        });
         ready!(deadline.poll_unpin(cx));
-        Poll::Ready(Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            "the node answers no probe",
-        )))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, BROKEN)))
     }
 }
 

@@ -3,7 +3,7 @@ use std::sync::atomic::AtomicUsize;
 
 use bytes::Bytes;
 use futures::stream;
-use http::{Request, Response};
+use http::Request;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
@@ -14,15 +14,15 @@ use meridian_types::{ClusterId, NodeName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tonic::Status;
-use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::ServiceExt;
 use uuid::Uuid;
 
 use super::*;
 use crate::carry::Executor;
 use crate::network::links::{PROBE_PATH, Route};
 use crate::network::{Dialer, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, tuned};
-use crate::{Identity, LocalNodes, Network};
+use crate::{Identity, LocalNodes};
 
 const TICK: Duration = Duration::from_secs(15);
 
@@ -79,11 +79,16 @@ impl Link {
         assert!(call(network, PROBE_PATH, Body::empty()).await.unwrap());
         self.is_cut.store(true, Ordering::Relaxed);
         let began = Instant::now();
-        let open = call(network, "/Node/Wait", body);
+        let request = Request::post("/Node/Wait").body(body).unwrap();
+        let open = network.transport(&"b".into()).oneshot(request);
         if is_probed {
             call(network, PROBE_PATH, Body::empty());
         }
-        assert!(!open.await.unwrap());
+        let status = match open.await {
+            Ok(answer) => Status::from_header_map(answer.headers()).unwrap(),
+            Err(error) => Status::from_error(error.into()),
+        };
+        assert_eq!(status.code(), Code::Unavailable, "{status}");
         began.elapsed()
     }
 }
@@ -112,7 +117,7 @@ fn call(network: &Network, path: &str, body: Body) -> JoinHandle<bool> {
 #[tokio::test(start_paused = true)]
 async fn a_probed_connection_carries_nothing_between_probes() {
     let link = Link::default();
-    let network = link.network().with_probes();
+    let network = with_probes(&link.network());
     let open = call(&network, "/Node/Wait", Body::empty());
     for _ in 0..8 {
         assert!(call(&network, PROBE_PATH, Body::empty()).await.unwrap());
@@ -127,7 +132,7 @@ async fn a_probed_connection_carries_nothing_between_probes() {
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_probe_breaks_the_connection_and_the_next_call_opens_another() {
     let link = Link::default();
-    let network = link.network().with_probes();
+    let network = with_probes(&link.network());
     let noticed = link.time_to_notice(&network, true, Body::empty()).await;
     assert_eq!(noticed, MAX_SILENCE);
     link.is_cut.store(false, Ordering::Relaxed);
@@ -141,7 +146,7 @@ async fn an_unanswered_probe_breaks_a_connection_whose_buffers_are_full() {
     let endless = stream::repeat_with(|| Ok::<_, Status>(Frame::data(Bytes::from_static(&[0; 1 << 10]))));
     let body = Body::new(StreamBody::new(endless));
     let noticed = link
-        .time_to_notice(&link.network().with_probes(), true, body)
+        .time_to_notice(&with_probes(&link.network()), true, body)
         .await;
     assert_eq!(noticed, MAX_SILENCE);
 }
@@ -152,11 +157,27 @@ async fn pings_break_a_silent_connection_that_is_not_probed() {
         let link = Link::default();
         let network = link.network();
         let network = if has_probes {
-            network.with_probes()
+            with_probes(&network)
         } else {
             network
         };
         let noticed = link.time_to_notice(&network, false, Body::empty()).await;
         assert_eq!(noticed.as_secs(), (interval + KEEP_ALIVE_TIMEOUT).as_secs());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_that_was_paused_reads_the_answer_before_it_judges() {
+    let (near, mut far) = duplex(16);
+    let mut watched = Watched {
+        io: Box::pin(near),
+        silence: Silence::default(),
+        deadline: None,
+    };
+    watched.silence.begin();
+    assert!(watched.read_u8().now_or_never().is_none());
+    tokio::time::advance(2 * MAX_SILENCE).await;
+    assert!(watched.read_u8().now_or_never().is_none());
+    far.write_u8(7).await.unwrap();
+    assert_eq!(watched.read_u8().await.unwrap(), 7);
 }

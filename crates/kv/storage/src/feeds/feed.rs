@@ -18,7 +18,7 @@ use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::FeedBatch;
 use meridian_types::NodeName;
 use rand::RngExt;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::opening::{Opening, describe};
 use super::selection::FeedSelector;
@@ -55,8 +55,9 @@ struct Open {
     messages: Messages<FeedBatch>,
     /// Ends with the index of a better node in the subscription's list.
     better: Dormant<'static, usize>,
-    silence: Pin<Box<Sleep>>,
-    /// The last message, or the last look at a silence.
+    /// Ends when the next look at a silence is due.
+    silence: BoxFuture<'static, ()>,
+    /// When the last message arrived.
     heard: Instant,
 }
 
@@ -252,7 +253,7 @@ impl Feed {
         Open {
             messages,
             better: Dormant::new(better),
-            silence: Box::pin(sleep(quiet)),
+            silence: sleep(quiet).boxed(),
             heard: Instant::now(),
         }
     }
@@ -282,17 +283,23 @@ impl Open {
         let quiet = Duration::from_millis(parts.shared.config.feed_quiet_ms);
         // The timer is reset only when it has ended, not for each message.
         while self.silence.poll_unpin(cx).is_ready() {
-            if self.heard.elapsed() >= quiet {
-                // What is missing may have to come from another group.
-                let is_awaited =
-                    || !subscription.is_partial || intake.awaits(|stream| subscription.has(stream));
-                if parts.shared.is_behind() && is_awaited() {
-                    let why = format!("silent for {quiet:?} although there is more");
-                    return Poll::Ready(Err(FeedEnd::Broken(why)));
-                }
-                self.heard = Instant::now();
+            if self.heard.elapsed() < quiet {
+                self.silence = sleep_until(self.heard + quiet).boxed();
+                continue;
             }
-            self.silence.as_mut().reset(self.heard + quiet);
+            // What is missing may have to come from another group.
+            let is_awaited = || !subscription.is_partial || intake.awaits(|stream| subscription.has(stream));
+            if parts.shared.is_behind() && is_awaited() {
+                let why = format!("silent for {quiet:?} although there is more");
+                return Poll::Ready(Err(FeedEnd::Broken(why)));
+            }
+            // No read waits in a quiescent process. After one has woken it, the feed gets its full
+            // time.
+            let activity = parts.network.activity().clone();
+            self.silence = Box::pin(async move {
+                activity.rest().await;
+                sleep(quiet).await;
+            });
         }
         self.better
             .poll_unpin(cx)

@@ -268,6 +268,21 @@ async fn the_node_leaves_a_silent_feed_when_the_owner_has_closed_further() {
 }
 
 #[tokio::test]
+async fn a_read_that_wakes_a_quiescent_node_makes_it_leave_a_silent_feed() {
+    let world = World::new();
+    world.journals[0].mood.send_replace(Mood::Silent);
+    let node = world.start(world.config());
+    eventually("followed", || !world.journals[0].subscriptions().is_empty()).await;
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(45)).await;
+    tokio::time::resume();
+    world.commit(NOW - 3_000_000, &[("k", Some("v"))]);
+    let mut reader = node.reader().await;
+    assert_eq!(reader.get("k", NOW).await.unwrap().as_deref(), Some("v"));
+    assert_eq!(world.journals[1].subscriptions(), [0], "from the other node");
+}
+
+#[tokio::test]
 async fn no_answer_before_the_consulted_versions_are_certainly_past() {
     let world = World::new();
     let node = world.start(world.config());

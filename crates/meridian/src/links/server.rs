@@ -73,7 +73,8 @@ impl LinkServer {
             .filter(|_| self.is_relay)
             .ok_or_else(|| Status::unimplemented("unknown call"))?;
         if request.uri().path() == PROBE_PATH {
-            // The caller may cancel its probe. This node's own probes must then end the silence.
+            // A cancelled probe gets no answer. If this node calls the target too, its own probes
+            // must then keep their connection open.
             env.network.activity().note();
         }
         let mut transport = env.network.transport(&target);

@@ -35,8 +35,8 @@ pub fn with_probes(network: &Network) -> Network {
     network.with(|inner| inner.has_probes = true)
 }
 
-/// Gives a call whose connection was broken for its silence the status `UNAVAILABLE`, which it would
-/// have after an unanswered ping.
+/// A call that still waits for its answer when a silence breaks its connection gets the status
+/// `UNAVAILABLE`, as after an unanswered ping.
 pub(super) fn as_unavailable(answer: Result<Response<Body>, Error>) -> Result<Response<Body>, Error> {
     answer.or_else(|error| {
         let mut causes = std::iter::successors(std::error::Error::source(&error), |error| error.source());

@@ -56,6 +56,32 @@ async fn no_page_outlives_its_object() {
     by_default(&script).await;
 }
 
+/// PostgreSQL waits for none of them, and keeps the page beyond a truncation or an unlink.
+#[tokio::test]
+async fn every_change_of_an_object_waits_for_the_writer_of_another_page() {
+    let mut sessions = Sessions::read_committed().await;
+    for (change, result, pages) in [
+        ("SELECT lo_put(7, 0, 'A')", "", "0 4"),
+        ("SELECT lo_put(7, 11000, 'A')", "", "0 4 5"),
+        ("SELECT lo_truncate(lo_open(7, 131072), 3)", "0", "0"),
+        ("GRANT SELECT ON LARGE OBJECT 7 TO PUBLIC", "", "0 4"),
+        ("ALTER LARGE OBJECT 7 OWNER TO pg_monitor", "", "0 4"),
+        ("COMMENT ON LARGE OBJECT 7 IS 'seven'", "", "0 4"),
+        ("SELECT lo_unlink(7)", "1", ""),
+    ] {
+        let script = format!(
+            "{CREATE}
+            a: BEGIN; SELECT lo_put(7, 9000, 'far')
+            b: {change} => waits
+            a: COMMIT
+            b resumes => {result}
+            c: SELECT pageno FROM pg_largeobject ORDER BY 1 => {pages}
+            c: SELECT FROM pg_largeobject_metadata WHERE lo_unlink(oid) = 0"
+        );
+        sessions.run(&script).await;
+    }
+}
+
 #[tokio::test]
 async fn first_objects_do_not_conflict() {
     let script = "a: BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT lo_from_bytea(7, 'abcdef') => 7

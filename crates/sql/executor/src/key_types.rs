@@ -3,7 +3,7 @@
 
 use meridian_sql_ir::catalog::{ForeignKey, KeyForm, Table};
 use meridian_sql_ir::expr::Row;
-use meridian_sql_types::types::cast::cast;
+use meridian_sql_types::types::cast::{cast, is_immutable};
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
 
@@ -30,6 +30,11 @@ impl KeyTypes {
         self.0
             .get(position)
             .is_some_and(|(from, to, _)| are_alike(*from, *to))
+    }
+
+    /// Whether a conversion between the sides depends on a setting, such as the time zone.
+    pub(super) fn reads_session(&self) -> bool {
+        self.0.iter().any(|(from, to, _)| !is_immutable(from.oid, to.oid))
     }
 
     /// Whether the referenced key leaves out trailing spaces at this position.

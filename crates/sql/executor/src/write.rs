@@ -198,7 +198,7 @@ impl<'r> Writer<'r> {
             self.run
                 .transaction
                 .locks
-                .note_rows(self.table.storage, event, by, ids);
+                .note_rows(self.table.storage, event, by, &self.env.context, ids);
         }
         let changes = &self.run.transaction.changes;
         changes.add(&self.table, event, rows, &self.env.context);

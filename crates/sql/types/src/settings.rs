@@ -265,6 +265,14 @@ impl Settings {
 }
 
 impl Context {
+    /// Whether it has the user and the settings of another, and no `set_config()` overrides them.
+    pub fn has_state_of(&self, other: &Self) -> bool {
+        let (ours, theirs) = (&self.settings, &other.settings);
+        self.user == other.user
+            && (ours.is_clone_of(theirs) || ours.0.current == theirs.0.current)
+            && !self.requests.is_used_and(|pending| !pending.is_empty())
+    }
+
     /// Whether the user has the privilege for a setting. `name`: in lower case.
     pub fn may_set(&self, name: &str) -> bool {
         find(name).is_none_or(|setting| setting.access == Access::User) || self.roles.is_superuser(&self.user)

@@ -4,10 +4,11 @@
 //! conflict even if they have not waited for each other (`engine::locks`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Compatibility, Event, TableWrites, WrittenBy, keys};
-use meridian_sql_types::Oid;
+use meridian_sql_types::{Context, Oid};
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
 use meridian_types::{Key, Lock, LockList, LockMode, PackedLocks};
 use parking_lot::Mutex;
@@ -59,6 +60,8 @@ struct State {
     unfitted: BTreeSet<u32>,
     /// Whether a savepoint precedes the last refit.
     is_refit_undoable: bool,
+    /// The session as it was when it wrote its first row.
+    first_writer: Option<Arc<Context>>,
     read: BTreeSet<u32>,
     /// Those of them that it has read only to build indexes and to validate constraints.
     validated: BTreeSet<u32>,
@@ -106,6 +109,8 @@ pub struct TableUse {
     pub writes: TableWrites,
     /// The worst result for the catalogs that it has followed since.
     pub compatibility: Compatibility,
+    /// It has written rows with another user or other settings than the transaction's first row.
+    has_other_writer: bool,
 }
 
 /// A lock that a schema change needs.
@@ -156,6 +161,7 @@ impl State {
                 lock: LockedTable { storage, mode, since },
                 writes: TableWrites::default(),
                 compatibility: Compatibility::Unchanged,
+                has_other_writer: false,
             });
         }
         is_new
@@ -438,16 +444,26 @@ impl Locks {
         storage: u32,
         event: Event,
         by: WrittenBy,
+        context: &Arc<Context>,
         assigned: impl Iterator<Item = u32>,
     ) {
         let mut state = self.0.lock();
         if event != Event::Insert {
             state.rely_on_indexes(storage);
         }
+        let is_other = !context.has_state_of(state.first_writer.get_or_insert_with(|| context.clone()));
         if let Some(used) = state.table_use(storage, LockMode::RowExclusive) {
+            used.has_other_writer |= is_other;
             used.writes.note(event, by);
             assigned.for_each(|column| used.writes.note_assigned(column));
         }
+    }
+
+    /// The user and the settings with which it has written all its rows of a table, if known.
+    pub(crate) fn writer_of(&self, storage: u32) -> Option<Arc<Context>> {
+        let mut state = self.0.lock();
+        let is_known = !state.table_use(storage, LockMode::RowExclusive)?.has_other_writer;
+        state.first_writer.clone().filter(|_| is_known)
     }
 
     /// Records that a writer deletes a row, or changes one of its unique keys.

@@ -4,6 +4,7 @@
 
 mod lost_columns;
 mod net_changes;
+mod session_state;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use meridian_sql_ir::catalog::{Catalog, Index, Table, keys};
 use meridian_sql_ir::events::Redescription;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use self::lost_columns::LostColumns;
@@ -68,6 +70,8 @@ impl<'r> Refit<'r> {
     pub fn new(run: &'r ExecutionContext, table: &Table, earlier: &'r Catalog, env: &Env) -> SqlResult<Self> {
         let known = earlier.table(table.oid);
         let known = known.ok_or_else(|| SqlError::internal("rows were written for an unknown table"))?;
+        let written_in = run.transaction.locks.writer_of(table.storage);
+        let env = &session_state::restored(env, written_in.as_deref());
         let owner = Acting::restricted_owner(table, env);
         let mut rules = run.session.definitions.rules(table, &owner)?;
         let checks_domains = earlier.has_new_domain_rules(&env.catalog, known, table);
@@ -82,12 +86,19 @@ impl<'r> Refit<'r> {
                 })
         });
         let writer = Writer::unregistered(run, owner, Arc::new(table.clone()), Arc::new(rules));
-        Ok(Self {
+        let refit = Self {
             writer,
             earlier,
             known,
-            lost: LostColumns::new(run, known, table, earlier, env),
-        })
+            lost: LostColumns::new(run, known, table, earlier, env, written_in.is_some()),
+        };
+        if written_in.is_none() && refit.reads_session() {
+            return Err(Refusal::Outdated.error().detail(format!(
+                "Another transaction has added a rule to table \"{}\" that may depend on settings.",
+                table.name
+            )));
+        }
+        Ok(refit)
     }
 
     /// Takes some rows through a pass. `written`: their keys, and their values unless deleted.

@@ -345,8 +345,6 @@ pub(super) struct Refined {
     pub(super) late_grants: BTreeMap<u32, Option<u64>>,
     /// Others have committed a newer catalog than its first one.
     has_met_changes: bool,
-    /// An index is gone in which it has looked for referencing rows.
-    has_lost_searches: bool,
     /// The written tables in which an INSERT would store other rows by now.
     with_other_inserts: BTreeSet<u32>,
     /// The written tables that others have changed. For one that needs a refit: the last catalog

@@ -569,16 +569,18 @@ async fn a_deletion_searches_again_after_an_earlier_change_of_its_table() {
 }
 
 #[tokio::test]
-async fn a_deletion_does_not_pass_the_loss_of_its_index_as_a_replica() {
-    let script = format!(
-        "
-        a: CREATE INDEX i ON child (parent)
-        a: {BEGIN}; DELETE FROM t WHERE id = 1; SET LOCAL session_replication_role = replica
-        b: DROP INDEX i
-        b: INSERT INTO child VALUES (1, 1)
-        a: COMMIT => error 40001"
-    );
-    by_default(&script).await;
+async fn a_deletion_searches_again_although_its_session_has_become_a_replica() {
+    for (parent, expected) in [(1, "error 40001"), (2, "")] {
+        let script = format!(
+            "
+            a: CREATE INDEX i ON child (parent)
+            a: {BEGIN}; DELETE FROM t WHERE id = 1; SET LOCAL session_replication_role = replica
+            b: DROP INDEX i
+            b: INSERT INTO child VALUES (1, {parent})
+            a: COMMIT => {expected}"
+        );
+        by_default(&script).await;
+    }
 }
 
 #[tokio::test]
@@ -736,4 +738,109 @@ async fn beside_older_nodes_a_schema_change_waits_for_the_holders_of_rows() {
         );
         sessions.run(&script).await;
     }
+}
+
+/// Runs each write beside its change, and compares the answers to COMMIT.
+async fn assert_commits(tables: &str, cases: &[(&str, &str, &str)]) {
+    let mut sessions = Sessions::by_default().await;
+    let (mut found, mut wanted) = (Vec::new(), Vec::new());
+    for (write, change, expected) in cases {
+        let script = format!(
+            "
+            a: RESET ALL; CREATE SCHEMA s; SET search_path = s; {tables}
+            a: {BEGIN}; {write}
+            b: SET search_path = s; {change}"
+        );
+        sessions.run(&script).await;
+        found.push((write, change, answer(sessions.client("a"), "COMMIT").await));
+        wanted.push((write, change, (*expected).to_owned()));
+        sessions.verify().await;
+        sessions.run("b: DROP SCHEMA s CASCADE").await;
+    }
+    assert_eq!(found, wanted);
+}
+
+#[tokio::test]
+async fn a_new_foreign_key_applies_by_the_replication_role_of_the_write() {
+    let tables = "CREATE TABLE whole (id int PRIMARY KEY); INSERT INTO whole VALUES (1), (2), (3); \
+        CREATE TABLE part (id int); INSERT INTO part VALUES (1); \
+        CREATE PROCEDURE forced(what text) SET session_replication_role = replica \
+        LANGUAGE plpgsql AS 'BEGIN EXECUTE what; END'";
+    let replica = "SET LOCAL session_replication_role = replica";
+    let (orphaning, refused) = ("DELETE FROM whole WHERE id = 1", "error 40001");
+    let writes = [
+        (format!("{orphaning}; {replica}"), refused),
+        (format!("INSERT INTO part VALUES (9); {replica}"), refused),
+        (format!("DELETE FROM whole WHERE id = 2; {replica}"), ""),
+        (format!("{replica}; {orphaning}"), ""),
+        (format!("CALL forced('{orphaning}')"), ""),
+        (
+            format!("CALL forced('DELETE FROM whole WHERE id = 2'); {orphaning}; {replica}"),
+            refused,
+        ),
+        (
+            format!("{orphaning}; {replica}; DELETE FROM whole WHERE id = 2"),
+            refused,
+        ),
+        (format!("SET CONSTRAINTS ALL DEFERRED; {orphaning}"), refused),
+    ];
+    let change = "ALTER TABLE part ADD FOREIGN KEY (id) REFERENCES whole DEFERRABLE";
+    let cases = Vec::from_iter(writes.iter().map(|(write, end)| (write.as_str(), change, *end)));
+    assert_commits(tables, &cases).await;
+}
+
+#[tokio::test]
+async fn a_new_rule_applies_with_the_settings_of_the_write() {
+    let tables = "CREATE TABLE x (at timestamptz, zone text DEFAULT current_setting('timezone')); \
+        CREATE TABLE days (day date PRIMARY KEY); INSERT INTO days VALUES ('2020-01-02')";
+    let (tokyo, refused) = ("SET LOCAL TIME ZONE 'Asia/Tokyo'", "error 40001");
+    // That is the midnight which begins January 2 in Tokyo.
+    let insert = "INSERT INTO x VALUES ('2020-01-01 15:00+00')";
+    let (before, after) = (
+        format!("{insert}; {tokyo}"),
+        format!("{tokyo}; {insert}; SET LOCAL TIME ZONE 'UTC'"),
+    );
+    let both = format!("{tokyo}; {insert}; SET LOCAL TIME ZONE 'UTC'; {insert}; {tokyo}");
+    let same = format!("{tokyo}; {insert}; SET LOCAL TIME ZONE 'UTC'; {tokyo}; {insert}");
+    let given = format!("INSERT INTO x VALUES (NULL, 'Asia/Tokyo'); {tokyo}");
+    let given_later = format!("{tokyo}; {insert}; SET LOCAL TIME ZONE 'UTC'; {given}");
+    let check = "ALTER TABLE x ADD CHECK (at::date = '2020-01-02')";
+    let key = "ALTER TABLE x ADD FOREIGN KEY (at) REFERENCES days";
+    let lost = "ALTER TABLE x DROP zone";
+    let plain = "ALTER TABLE x ADD CHECK (length(zone) > 2); CREATE INDEX ON x (lower(zone))";
+    let cases: [(&str, _, _); _] = [
+        (&before, check, refused),
+        (&after, check, ""),
+        (&both, check, refused),
+        (&same, check, ""),
+        (&before, key, refused),
+        (&after, key, ""),
+        (&both, key, refused),
+        (&before, lost, ""),
+        (&given, lost, refused),
+        (&given_later, lost, refused),
+        (&both, plain, ""),
+    ];
+    assert_commits(tables, &cases).await;
+}
+
+#[tokio::test]
+async fn a_new_index_gets_the_entries_that_the_write_would_have_made() {
+    let (insert, escape) = ("INSERT INTO x VALUES ('a')", "SET LOCAL bytea_output = escape");
+    let index = "CREATE INDEX ON x ((bytes::text))";
+    let before = format!("{insert}; {escape}");
+    let both = format!("{escape}; {insert}; RESET bytea_output; {insert}");
+    let cases: [(&str, _, _); _] = [(&before, index, ""), (&both, index, "error 40001")];
+    assert_commits("CREATE TABLE x (bytes bytea)", &cases).await;
+}
+
+#[tokio::test]
+async fn a_lost_column_has_the_default_of_the_role_that_has_written() {
+    let tables = "CREATE TABLE x (author name DEFAULT current_user); \
+        GRANT ALL ON SCHEMA s TO PUBLIC; GRANT ALL ON x TO PUBLIC";
+    let write = |value| format!("SET LOCAL ROLE pg_monitor; INSERT INTO x VALUES ({value}); RESET ROLE");
+    let (omitted, given) = (write("DEFAULT"), write("session_user"));
+    let lost = "ALTER TABLE x DROP author";
+    let cases: [(&str, _, _); _] = [(&omitted, lost, ""), (&given, lost, "error 40001")];
+    assert_commits(tables, &cases).await;
 }

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Catalog, Index, Object, Table, keys};
-use meridian_sql_types::Context;
 
 use crate::engine::transaction::TransactionState;
 
@@ -38,7 +37,6 @@ impl TransactionState {
             if !old.indexes.iter().any(is_lost) {
                 continue;
             }
-            self.refined.has_lost_searches = true;
             let mut table = old.clone();
             table.indexes.retain(|index| !is_lost(index));
             for earlier in self.refined.changed_tables.values_mut().flatten() {
@@ -49,11 +47,6 @@ impl TransactionState {
             store_without_foreign_keys(&mut before, table);
         }
         before
-    }
-
-    /// Whether the refit has to repeat searches, but would skip foreign keys by now.
-    pub(super) fn skips_lost_searches(&self, context: &Context) -> bool {
-        self.refined.has_lost_searches && context.settings.text("session_replication_role") == "replica"
     }
 }
 

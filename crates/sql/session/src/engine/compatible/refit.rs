@@ -56,9 +56,6 @@ impl Engine {
         open: &TransactionState,
         context: &Arc<Context>,
     ) -> SqlResult<()> {
-        if open.skips_lost_searches(context) {
-            return Err(changed_schema());
-        }
         // The rows may precede SET TRANSACTION READ ONLY.
         open.workspace.set_read_only(false);
         // Only the last pass reads indexes, and they have all rows by then.

@@ -13,6 +13,8 @@ use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
 use meridian_types::{Key, Lock, LockList, LockMode, PackedLocks};
 use parking_lot::Mutex;
 
+use crate::write::WrittenIn;
+
 /// Beyond these, row locks are packed or escalate. The commit must be able to check every other
 /// row, each with two bounds, beside the keys that it checks for other reasons.
 const MAX_ROWS: usize = MAX_TXN_READS / 10 * 9;
@@ -60,8 +62,6 @@ struct State {
     unfitted: BTreeSet<u32>,
     /// Whether a savepoint precedes the last refit.
     is_refit_undoable: bool,
-    /// The session as it was when it wrote its first row.
-    first_writer: Option<Arc<Context>>,
     read: BTreeSet<u32>,
     /// Those of them that it has read only to build indexes and to validate constraints.
     validated: BTreeSet<u32>,
@@ -101,7 +101,7 @@ pub struct LockedTable {
 }
 
 /// A table on whose definition a transaction relies.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone)]
 pub struct TableUse {
     /// The lock that PostgreSQL would hold for that, whether or not the transaction does.
     pub lock: LockedTable,
@@ -109,8 +109,8 @@ pub struct TableUse {
     pub writes: TableWrites,
     /// The worst result for the catalogs that it has followed since.
     pub compatibility: Compatibility,
-    /// It has written rows with another user or other settings than the transaction's first row.
-    has_other_writer: bool,
+    /// The state of the session at its writes, unless it has written no row.
+    written_in: Option<WrittenIn>,
 }
 
 /// A lock that a schema change needs.
@@ -161,7 +161,7 @@ impl State {
                 lock: LockedTable { storage, mode, since },
                 writes: TableWrites::default(),
                 compatibility: Compatibility::Unchanged,
-                has_other_writer: false,
+                written_in: None,
             });
         }
         is_new
@@ -451,19 +451,19 @@ impl Locks {
         if event != Event::Insert {
             state.rely_on_indexes(storage);
         }
-        let is_other = !context.has_state_of(state.first_writer.get_or_insert_with(|| context.clone()));
         if let Some(used) = state.table_use(storage, LockMode::RowExclusive) {
-            used.has_other_writer |= is_other;
+            let written_in = used.written_in.get_or_insert_with(|| WrittenIn::new(context));
+            written_in.note(context);
             used.writes.note(event, by);
             assigned.for_each(|column| used.writes.note_assigned(column));
         }
     }
 
-    /// The user and the settings with which it has written all its rows of a table, if known.
-    pub(crate) fn writer_of(&self, storage: u32) -> Option<Arc<Context>> {
+    /// The state of the session at its writes of a table, if it has written a row.
+    pub(crate) fn written_in(&self, storage: u32) -> Option<WrittenIn> {
         let mut state = self.0.lock();
-        let is_known = !state.table_use(storage, LockMode::RowExclusive)?.has_other_writer;
-        state.first_writer.clone().filter(|_| is_known)
+        let used = state.table_use(storage, LockMode::RowExclusive)?;
+        used.written_in.clone()
     }
 
     /// Records that a writer deletes a row, or changes one of its unique keys.

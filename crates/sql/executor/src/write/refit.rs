@@ -19,6 +19,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use self::lost_columns::LostColumns;
 pub use self::net_changes::NetPass;
+pub(crate) use self::session_state::WrittenIn;
 use super::Writer;
 use crate::foreign_keys::{referenced_in, values};
 use crate::key_types::unpad;
@@ -70,8 +71,9 @@ impl<'r> Refit<'r> {
     pub fn new(run: &'r ExecutionContext, table: &Table, earlier: &'r Catalog, env: &Env) -> SqlResult<Self> {
         let known = earlier.table(table.oid);
         let known = known.ok_or_else(|| SqlError::internal("rows were written for an unknown table"))?;
-        let written_in = run.transaction.locks.writer_of(table.storage);
-        let env = &session_state::restored(env, written_in.as_deref());
+        let written_in = run.transaction.locks.written_in(table.storage);
+        let written_in = written_in.unwrap_or_else(|| WrittenIn::new(&env.context));
+        let env = &written_in.restored(env);
         let owner = Acting::restricted_owner(table, env);
         let mut rules = run.session.definitions.rules(table, &owner)?;
         let checks_domains = earlier.has_new_domain_rules(&env.catalog, known, table);
@@ -90,9 +92,9 @@ impl<'r> Refit<'r> {
             writer,
             earlier,
             known,
-            lost: LostColumns::new(run, known, table, earlier, env, written_in.is_some()),
+            lost: LostColumns::new(run, known, table, earlier, env),
         };
-        if written_in.is_none() && refit.reads_session() {
+        if refit.may_notice(written_in.drift) {
             return Err(Refusal::Outdated.error().detail(format!(
                 "Another transaction has added a rule to table \"{}\" that may depend on settings.",
                 table.name

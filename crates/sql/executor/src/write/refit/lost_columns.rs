@@ -15,7 +15,6 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::session_state::reads_session;
 use crate::ExecutionContext;
 use crate::referential_actions::is_identical;
 
@@ -29,31 +28,22 @@ pub(super) struct LostColumns {
 }
 
 /// It may fail for a writer that has not used it, as with a setting that the session lacks.
-fn repeated_default(
-    run: &ExecutionContext,
-    table: &Table,
-    column: &Column,
-    env: &Env,
-    is_exact: bool,
-) -> SqlResult<Datum> {
+fn repeated_default(run: &ExecutionContext, table: &Table, column: &Column, env: &Env) -> SqlResult<Datum> {
     let default = run.session.definitions.default(table, column, env)?;
-    let is_unknown = !is_exact && reads_session(&default);
-    match is_unknown || default.can_wait() || default.volatility() == Volatility::Volatile {
+    match default.can_wait() || default.volatility() == Volatility::Volatile {
         true => Ok(Datum::Null),
         false => default.eval(&[], env),
     }
 }
 
 impl LostColumns {
-    /// Those of `old`, a table of the catalog `earlier`, if `new` has lost any. `is_exact`: `env`
-    /// has the user and the settings of the writes.
+    /// Those of `old`, a table of the catalog `earlier`, if `new` has lost any.
     pub(super) fn new(
         run: &ExecutionContext,
         old: &Table,
         new: &Table,
         earlier: &Catalog,
         env: &Env,
-        is_exact: bool,
     ) -> Option<Self> {
         let assignable = old.lost_columns(new).filter(|column| column.generated.is_none());
         let columns: Vec<Column> = assignable.cloned().collect();
@@ -62,7 +52,7 @@ impl LostColumns {
         }
         let env = Env::new(env.context.clone(), Arc::new(earlier.clone()));
         let default = |column: &Column| {
-            repeated_default(run, old, column, &env, is_exact).unwrap_or_else(|error| {
+            repeated_default(run, old, column, &env).unwrap_or_else(|error| {
                 tracing::debug!(code = error.code, "the default of a lost column is unknown");
                 Datum::Null
             })

@@ -803,7 +803,6 @@ async fn a_new_rule_applies_with_the_settings_of_the_write() {
     let both = format!("{tokyo}; {insert}; SET LOCAL TIME ZONE 'UTC'; {insert}; {tokyo}");
     let same = format!("{tokyo}; {insert}; SET LOCAL TIME ZONE 'UTC'; {tokyo}; {insert}");
     let given = format!("INSERT INTO x VALUES (NULL, 'Asia/Tokyo'); {tokyo}");
-    let given_later = format!("{tokyo}; {insert}; SET LOCAL TIME ZONE 'UTC'; {given}");
     let check = "ALTER TABLE x ADD CHECK (at::date = '2020-01-02')";
     let key = "ALTER TABLE x ADD FOREIGN KEY (at) REFERENCES days";
     let lost = "ALTER TABLE x DROP zone";
@@ -818,8 +817,39 @@ async fn a_new_rule_applies_with_the_settings_of_the_write() {
         (&both, key, refused),
         (&before, lost, ""),
         (&given, lost, refused),
-        (&given_later, lost, refused),
+        (&both, lost, refused),
         (&both, plain, ""),
+    ];
+    assert_commits(tables, &cases).await;
+}
+
+#[tokio::test]
+async fn a_setting_between_two_writes_fails_only_the_rules_that_can_read_it() {
+    let tables = "CREATE TABLE x (id int, at timestamptz DEFAULT now()); CREATE TABLE log (id int); \
+        CREATE FUNCTION half(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n / 2; END'; \
+        CREATE FUNCTION most() RETURNS int STABLE \
+        LANGUAGE plpgsql AS 'BEGIN RETURN current_setting(''app.most''); END'";
+    let insert = "INSERT INTO x VALUES (2)";
+    let between = |what| format!("SET LOCAL app.most = 5; {insert}; {what}; {insert}");
+    let custom = between("DO $$BEGIN PERFORM set_config('app.most', '1', true); END$$");
+    let timeout = between("SET LOCAL statement_timeout = '1h'; SET LOCAL application_name = other");
+    let search = between("SET LOCAL default_text_search_config = simple");
+    let elsewhere = format!("INSERT INTO log VALUES (1); SET LOCAL TIME ZONE 'Asia/Tokyo'; {insert}");
+    let undone = format!("SAVEPOINT s; {insert}; ROLLBACK TO s; SET LOCAL TIME ZONE 'Asia/Tokyo'; {insert}");
+    let unwritten = "DELETE FROM x; INSERT INTO log VALUES (1)";
+    let rules = "ALTER TABLE x ADD CHECK (at <= now()); CREATE INDEX ON x (half(id), (id::text))";
+    let asks = "ALTER TABLE x ADD CHECK (id <= current_setting('app.most')::int)";
+    let stems = "ALTER TABLE x ADD CHECK (to_tsvector('cats' || left('', id)) = 'cat:1')";
+    let cases: [(&str, _, _); _] = [
+        (&custom, rules, ""),
+        (&timeout, rules, ""),
+        (&elsewhere, rules, ""),
+        (&undone, rules, ""),
+        (unwritten, rules, ""),
+        (&custom, "ALTER TABLE x DROP at", ""),
+        (&custom, asks, "error 40001"),
+        (&custom, "ALTER TABLE x ADD CHECK (id <= most())", "error 40001"),
+        (&search, stems, "error 40001"),
     ];
     assert_commits(tables, &cases).await;
 }

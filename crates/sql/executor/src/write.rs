@@ -19,6 +19,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use self::events::Recorder;
 pub use self::events::{RecordedTables, Records};
 pub use self::index_gaps::IndexGaps;
+pub(crate) use self::refit::WrittenIn;
 pub use self::refit::{NetPass, Refit, RefitPass};
 pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
@@ -198,7 +199,7 @@ impl<'r> Writer<'r> {
             self.run
                 .transaction
                 .locks
-                .note_rows(self.table.storage, event, by, ids);
+                .note_rows(self.table.storage, event, by, &self.env.context, ids);
         }
         let changes = &self.run.transaction.changes;
         changes.add(&self.table, event, rows, &self.env.context);

@@ -4,13 +4,16 @@
 //! conflict even if they have not waited for each other (`engine::locks`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Compatibility, Event, TableWrites, WrittenBy, keys};
-use meridian_sql_types::Oid;
+use meridian_sql_types::{Context, Oid};
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
 use meridian_types::{Key, Lock, LockList, LockMode, PackedLocks};
 use parking_lot::Mutex;
+
+use crate::write::WrittenIn;
 
 /// Beyond these, row locks are packed or escalate. The commit must be able to check every other
 /// row, each with two bounds, beside the keys that it checks for other reasons.
@@ -98,7 +101,7 @@ pub struct LockedTable {
 }
 
 /// A table on whose definition a transaction relies.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone)]
 pub struct TableUse {
     /// The lock that PostgreSQL would hold for that, whether or not the transaction does.
     pub lock: LockedTable,
@@ -106,6 +109,8 @@ pub struct TableUse {
     pub writes: TableWrites,
     /// The worst result for the catalogs that it has followed since.
     pub compatibility: Compatibility,
+    /// The state of the session at its writes, unless it has written no row.
+    written_in: Option<WrittenIn>,
 }
 
 /// A lock that a schema change needs.
@@ -156,6 +161,7 @@ impl State {
                 lock: LockedTable { storage, mode, since },
                 writes: TableWrites::default(),
                 compatibility: Compatibility::Unchanged,
+                written_in: None,
             });
         }
         is_new
@@ -438,6 +444,7 @@ impl Locks {
         storage: u32,
         event: Event,
         by: WrittenBy,
+        context: &Arc<Context>,
         assigned: impl Iterator<Item = u32>,
     ) {
         let mut state = self.0.lock();
@@ -445,9 +452,18 @@ impl Locks {
             state.rely_on_indexes(storage);
         }
         if let Some(used) = state.table_use(storage, LockMode::RowExclusive) {
+            let written_in = used.written_in.get_or_insert_with(|| WrittenIn::new(context));
+            written_in.note(context);
             used.writes.note(event, by);
             assigned.for_each(|column| used.writes.note_assigned(column));
         }
+    }
+
+    /// The state of the session at its writes of a table, if it has written a row.
+    pub(crate) fn written_in(&self, storage: u32) -> Option<WrittenIn> {
+        let mut state = self.0.lock();
+        let used = state.table_use(storage, LockMode::RowExclusive)?;
+        used.written_in.clone()
     }
 
     /// Records that a writer deletes a row, or changes one of its unique keys.

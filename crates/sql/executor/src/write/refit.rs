@@ -4,6 +4,7 @@
 
 mod lost_columns;
 mod net_changes;
+mod session_state;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -13,10 +14,12 @@ use meridian_sql_ir::catalog::{Catalog, Index, Table, keys};
 use meridian_sql_ir::events::Redescription;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use self::lost_columns::LostColumns;
 pub use self::net_changes::NetPass;
+pub(crate) use self::session_state::WrittenIn;
 use super::Writer;
 use crate::foreign_keys::{referenced_in, values};
 use crate::key_types::unpad;
@@ -68,6 +71,9 @@ impl<'r> Refit<'r> {
     pub fn new(run: &'r ExecutionContext, table: &Table, earlier: &'r Catalog, env: &Env) -> SqlResult<Self> {
         let known = earlier.table(table.oid);
         let known = known.ok_or_else(|| SqlError::internal("rows were written for an unknown table"))?;
+        let written_in = run.transaction.locks.written_in(table.storage);
+        let written_in = written_in.unwrap_or_else(|| WrittenIn::new(&env.context));
+        let env = &written_in.restored(env);
         let owner = Acting::restricted_owner(table, env);
         let mut rules = run.session.definitions.rules(table, &owner)?;
         let checks_domains = earlier.has_new_domain_rules(&env.catalog, known, table);
@@ -82,12 +88,19 @@ impl<'r> Refit<'r> {
                 })
         });
         let writer = Writer::unregistered(run, owner, Arc::new(table.clone()), Arc::new(rules));
-        Ok(Self {
+        let refit = Self {
             writer,
             earlier,
             known,
             lost: LostColumns::new(run, known, table, earlier, env),
-        })
+        };
+        if refit.may_notice(written_in.drift) {
+            return Err(Refusal::Outdated.error().detail(format!(
+                "Another transaction has added a rule to table \"{}\" that may depend on settings.",
+                table.name
+            )));
+        }
+        Ok(refit)
     }
 
     /// Takes some rows through a pass. `written`: their keys, and their values unless deleted.

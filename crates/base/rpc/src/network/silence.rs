@@ -25,8 +25,8 @@ use crate::listen::Io;
 const MAX_SILENCE: Duration = Duration::from_millis(2_500);
 /// The last part of that time. A process that was paused reads in it what has arrived meanwhile.
 const LAST_STEP: Duration = Duration::from_millis(100);
-/// Pings remain for connections without probes: while this node starts, to a node that is no member,
-/// or to one for which it only relays. Probes come more often than this, also during quiescence.
+/// Pings remain for connections without probes: while this node starts, to a node that is no
+/// member, or to one for which it only relays. Probes come more often, also during quiescence.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const BROKEN: &str = "the node answers no probe";
 

@@ -430,6 +430,18 @@ impl ExecutionContext {
         }
     }
 
+    /// Grows with each call of the statement that no rollback undoes, except those of `nextval`.
+    pub(crate) fn lasting_calls(&self) -> usize {
+        let statement = &self.statement;
+        let sequences = self
+            .sequence_calls()
+            .made
+            .iter()
+            .filter(|call| call.sets_shared())
+            .count();
+        sequences + statement.advisory_calls.lock().made.len() + statement.commands.lock().made.len()
+    }
+
     /// Microseconds since 2000-01-01 UTC.
     pub(crate) fn now(&self) -> i64 {
         (self.session.clock)()

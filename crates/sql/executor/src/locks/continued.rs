@@ -68,6 +68,11 @@ impl LockingQuery {
         self.failure.is_some() || self.run.candidates.lock().is_some()
     }
 
+    /// Grows when it does what no rollback undoes, such as taking an advisory lock for the session.
+    pub fn lasting_calls(&self) -> usize {
+        self.run.lasting_calls()
+    }
+
     /// Computes about so many further rows, and their ties. `None`: it has ended.
     pub async fn further(&mut self, count: usize) -> SqlResult<Option<Candidates>> {
         if let Some(failure) = &self.failure {

@@ -289,13 +289,11 @@ async fn open_noting(
         let rows = frame.run.buffered(query.part(), env).await?;
         SqlResult::Ok((rows, query.take_candidates(), query))
     };
-    let may_repeat = |query: &Deferrable| !query.has_session_locks && !query.may_write(&env.catalog);
-    let query = origin.query.clone().filter(|query| {
-        noting.is_deferred || noting.continues && (query.has_certain_partners || may_repeat(query))
-    });
-    let may_fail = query
-        .as_ref()
-        .is_some_and(|query| query.partners() > 0 && (origin.is_pure() || !query.has_certain_partners));
+    // Only a pure query may run twice, so any other does without partners that could fail.
+    let is_pure = origin.is_pure();
+    let query = (origin.query.clone())
+        .filter(|query| noting.is_deferred || noting.continues && (query.has_certain_partners || is_pure));
+    let may_fail = is_pure && query.as_ref().is_some_and(|query| query.partners() > 0);
     match open(query, noting.is_deferred).await {
         Ok((_, Some(found), _))
             if found.is_deferred() && (found.is_cut() || found.has_private_partition(&frame.run, env)?) => {}
@@ -323,7 +321,7 @@ struct Claim<'a> {
     locked: &'a LockedRows,
     frame: &'a Frame,
     host: &'a RoutineRuntime,
-    /// An earlier attempt has computed its rows, and the locks which that took may have ended.
+    /// An earlier attempt has computed its rows, and what that did was undone.
     rechecks_all: bool,
     /// Counts the new results.
     held: Held,
@@ -475,9 +473,19 @@ impl EngineSession {
             if changes.as_ref().is_err_and(has_ended_wait) {
                 return self.forget_start(start).and(changes);
             }
-            if !self.restarts(start).await? {
+            let restarts = self.restarts(start).await?;
+            frame.run.release_unreported().await?;
+            if !restarts {
                 held.release_spare().await;
                 return changes;
+            }
+            if locked
+                .refill
+                .as_ref()
+                .is_none_or(|refill| refill.repeats_all(part.0))
+            {
+                self.context.take_requests();
+                self.context.objects.take_notices();
             }
             held.restart_statement(first_lock);
             (earlier, attempt) = (frame.run.take_effects(), attempt + 1);

@@ -32,8 +32,6 @@ pub(in crate::engine) struct Deferrable {
     pub(super) has_certain_partners: bool,
     /// Whether it matters how many of its rows are computed, and how often.
     pub(super) has_effects: bool,
-    /// Whether it calls for a session's advisory lock, which counts how often it was taken.
-    pub(super) has_session_locks: bool,
     routines: Vec<Arc<Routine>>,
 }
 
@@ -91,10 +89,6 @@ impl Deferrable {
                 routines.push(callee.routine.clone());
             }
         });
-        let has_session_locks = has_node(&query.plan, |node| {
-            matches!(&node.kind, Kind::Call { function, .. }
-                if function.name.contains("_advisory_") && !function.name.contains("_xact_"))
-        });
         let query = (!partners.is_empty()).then(|| Query {
             plan: query.plan.clone(),
             columns: [&query.columns[..], partners].concat(),
@@ -105,7 +99,6 @@ impl Deferrable {
             locks_first,
             has_certain_partners,
             has_effects,
-            has_session_locks,
             routines,
         })
     }

@@ -2,6 +2,14 @@
 //!
 //! They come from the query itself, which has paused at its LIMIT. A claim returns them as changes
 //! of the rows with the next numbers.
+//!
+//! A claim comes again after its statement was undone, but the query cannot go back.
+//!
+//! | while it computed the rows, the query has | the next claim |
+//! |---|---|
+//! | done nothing that was undone | returns the same results |
+//! | taken locks, changed settings or notified | rechecks each row, which does so again |
+//! | also done what no rollback undoes, or has written | fails with 40001 |
 
 use std::sync::Arc;
 
@@ -26,8 +34,10 @@ struct State {
     skipped: Vec<usize>,
     /// The position of the last claim during which the query has written, or met an outdated row.
     acted_at: Option<usize>,
-    /// That of the last one during which it has taken locks.
-    locked_at: Option<usize>,
+    /// That of the last one during which it has done something else that a restart undoes.
+    undone_at: Option<usize>,
+    /// That of the last one during which it has done what no rollback undoes.
+    lasting_at: Option<usize>,
 }
 
 impl State {
@@ -47,6 +57,16 @@ impl State {
             .cloned()
     }
 
+    /// Whether a claim from this number on must compute its rows again.
+    fn rechecks_all(&self, first: usize) -> SqlResult<bool> {
+        let is_ahead = |at: Option<usize>| at.is_some_and(|at| at >= first);
+        if is_ahead(self.acted_at) || is_ahead(self.undone_at) && is_ahead(self.lasting_at) {
+            let cause = "A row has changed since the query began, and the query cannot repeat its effects.";
+            return Err(Refusal::Outdated.error().detail(cause));
+        }
+        Ok(is_ahead(self.undone_at))
+    }
+
     fn goes_on(&self) -> bool {
         self.query.as_ref().is_none_or(LockingQuery::goes_on)
     }
@@ -60,13 +80,21 @@ impl Refill {
             query: Some(query),
             skipped: Vec::from_iter(0..skipped),
             acted_at: None,
-            locked_at: None,
+            undone_at: None,
+            lasting_at: None,
         }))
     }
 
     /// How many candidates before this number are skipped.
     pub(super) fn skipped_before(&self, number: usize) -> usize {
         self.0.lock().skipped.partition_point(|skipped| *skipped < number)
+    }
+
+    /// Whether the next claim from this number on computes again all that the last one has.
+    pub(super) fn repeats_all(&self, first: usize) -> bool {
+        let state = self.0.lock();
+        let has_extended = matches!(state.parts[..], [_, .., (start, _)] if start >= first);
+        !has_extended || state.rechecks_all(first).unwrap_or(false)
     }
 
     /// Claims candidates from the number `first` on, until `wanted` remain. Also returns whether
@@ -76,13 +104,7 @@ impl Refill {
         claim: &mut Claim<'_>,
         (first, mut wanted): (usize, usize),
     ) -> SqlResult<(Changed, bool)> {
-        // A claim comes again after its statement was undone, and the query cannot repeat a row.
-        if self.0.lock().acted_at.is_some_and(|at| at >= first) {
-            return Err(Refusal::Outdated
-                .error()
-                .detail("A row has changed since the query began, and the query cannot repeat its writes."));
-        }
-        claim.rechecks_all = self.0.lock().locked_at.is_some_and(|at| at >= first);
+        claim.rechecks_all = self.0.lock().rechecks_all(first)?;
         let (limit, has_ties) = claim.locked.candidates.limit();
         let earlier = self.skipped_before(first);
         let (mut rows, mut skipped, mut next) = (Changed::new(), Vec::new(), first);
@@ -146,18 +168,29 @@ impl Refill {
             true => missing.max(known.clamp(MIN_FURTHER, BATCH)),
             false => missing,
         };
-        let scope = &claim.frame.run.transaction;
-        let marks = || (scope.written.mark(), scope.held.is_outdated());
-        let (before, first_lock, _kept) = (marks(), scope.held.mark(), claim.host.keep_catalogs());
+        let (scope, requests) = (&claim.frame.run.transaction, &claim.frame.env.context.requests);
+        let acted = || (scope.written.mark(), scope.held.is_outdated());
+        let undone = || {
+            (
+                scope.held.mark(),
+                scope.signals.lock().mark(),
+                requests.lock().clone(),
+            )
+        };
+        let before = (acted(), undone(), query.lasting_calls());
+        let _kept = claim.host.keep_catalogs();
         let part = query.further(count.min(BATCH)).await;
         let mut state = self.0.lock();
-        state.query = Some(query);
-        if marks() != before {
+        if acted() != before.0 {
             state.acted_at = Some(first);
         }
-        if scope.held.mark() != first_lock {
-            state.locked_at = Some(first);
+        if undone() != before.1 {
+            state.undone_at = Some(first);
         }
+        if query.lasting_calls() != before.2 {
+            state.lasting_at = Some(first);
+        }
+        state.query = Some(query);
         let part = part?.filter(|part| !part.keys().is_empty());
         state.parts.extend(part.map(|part| (known, Arc::new(part))));
         Ok(())

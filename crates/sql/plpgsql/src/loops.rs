@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_parser::plpgsql::{Instruction, Iteration, Op, Slot, Source, Sql, Target};
@@ -37,7 +36,7 @@ enum Items {
     },
     Rows {
         batch: std::vec::IntoIter<Row>,
-        rest: Rows<'static>,
+        rest: LoopSource,
         columns: Fields,
     },
     Cursor {
@@ -79,13 +78,9 @@ impl Loop {
             }
             Iteration::Rows(source) => {
                 let reader = loop_reader(&locals.body.program.code, start);
-                match locals.open_loop(source, reader).await? {
-                    LoopSource::Rows(columns, rest) => {
-                        let batch = Vec::new().into_iter();
-                        Items::Rows { batch, rest, columns }
-                    }
-                    LoopSource::Cursor(name) => Items::Cursor { name, unnamed: None },
-                }
+                let (columns, rest) = locals.open_loop(source, reader).await?;
+                let batch = Vec::new().into_iter();
+                Items::Rows { batch, rest, columns }
             }
             Iteration::Cursor { cursor, query } => {
                 let reader = loop_reader(&locals.body.program.code, start);
@@ -194,10 +189,16 @@ impl Loop {
         let (row, columns) = match &mut self.items {
             Items::Integers { .. } => return Err(SqlError::internal("a loop has several counters")),
             Items::Rows { batch, rest, columns } => {
-                while batch.len() == 0
-                    && let Some(rows) = rest.try_next().await?
-                {
-                    *batch = rows.into_iter();
+                match rest {
+                    _ if batch.len() > 0 => {}
+                    LoopSource::Rows(rest) => {
+                        while batch.len() == 0
+                            && let Some(rows) = rest.try_next().await?
+                        {
+                            *batch = rows.into_iter();
+                        }
+                    }
+                    LoopSource::Locked(rest) => *batch = locals.spi.fetch_locked(&**rest).await?.into_iter(),
                 }
                 (batch.next(), columns.clone())
             }

@@ -2,6 +2,7 @@
 //!
 //! The interpreter is generic over these traits, so that an expression needs no boxed future.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -28,10 +29,10 @@ pub struct Reader {
 
 /// Where a loop over a statement gets its rows.
 pub enum LoopSource {
-    /// From a stream with these columns.
-    Rows(Fields, Rows<'static>),
-    /// From the cursor with this name, which it closes.
-    Cursor(String),
+    /// From a stream.
+    Rows(Rows<'static>),
+    /// From [`Spi::fetch_locked`], because a fetch may need a new snapshot for the call.
+    Locked(Arc<dyn Any + Send + Sync>),
 }
 
 /// The environment of one call of a routine.
@@ -123,7 +124,13 @@ pub trait Spi: Sized + Sync + 'static {
         statement: &Self::Statement,
         variables: &dyn Variables,
         reader: Reader,
-    ) -> impl Future<Output = SqlResult<LoopSource>> + Send;
+    ) -> impl Future<Output = SqlResult<(Fields, LoopSource)>> + Send;
+
+    /// The next rows of a [`LoopSource::Locked`]. Empty at the end.
+    fn fetch_locked(
+        &self,
+        rows: &(dyn Any + Send + Sync),
+    ) -> impl Future<Output = SqlResult<Vec<Row>>> + Send;
 
     /// Opens a cursor, and returns its name. Without a name, it gets a new one. `place` gives an
     /// error of the query its context.

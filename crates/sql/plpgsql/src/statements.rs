@@ -137,7 +137,7 @@ impl<S: Spi> Locals<'_, S> {
     }
 
     /// The same for a loop.
-    pub(super) async fn open_loop(&self, source: &Source, reader: Reader) -> SqlResult<LoopSource> {
+    pub(super) async fn open_loop(&self, source: &Source, reader: Reader) -> SqlResult<(Fields, LoopSource)> {
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query(self.spi)?;
         let opened = self.spi.open_loop(query, variables, reader).await;

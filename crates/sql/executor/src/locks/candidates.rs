@@ -53,6 +53,8 @@ pub struct Candidates {
     results: Option<Vec<Row>>,
     /// Further rows did not fit.
     is_cut: bool,
+    /// How many they are, if the query has locked them.
+    without_keys: usize,
     /// The count of a LIMIT that can be continued, and whether it has WITH TIES.
     pub(super) limit: (usize, bool),
     /// While the query pauses at that LIMIT: tells it how many further rows are wanted.
@@ -103,6 +105,7 @@ impl Candidates {
             results: None,
             noting,
             is_cut: false,
+            without_keys: 0,
             limit: (usize::MAX, false),
             resume: None,
             held,
@@ -140,6 +143,8 @@ impl Candidates {
         for key in keys {
             if self.admits(&key) {
                 self.keys.push(key);
+            } else if !self.is_deferred() {
+                self.without_keys += 1;
             }
         }
     }
@@ -172,9 +177,9 @@ impl Candidates {
         self.results.as_ref()?.get(number)
     }
 
-    /// The values of the primary keys, for each row. Without deferral, later rows may be missing.
-    pub fn keys(&self) -> &[Row] {
-        &self.keys
+    /// How many rows it has. Without deferral, the later ones may lack their keys.
+    pub fn count(&self) -> usize {
+        self.keys.len() + self.without_keys
     }
 
     /// The keys in the store of the row with this number, one for each locked table.
@@ -210,9 +215,9 @@ impl Candidates {
         self.noting.is_deferred
     }
 
-    /// Whether the later rows are missing.
+    /// Whether later rows are missing, for which it has no locks.
     pub fn is_cut(&self) -> bool {
-        self.is_cut
+        self.is_cut && self.is_deferred()
     }
 
     /// How many partners each row has.
@@ -254,7 +259,7 @@ impl Candidates {
         match self.is_deferred() {
             true => self.lock_among(run, &self.keys, (first, wanted), env).await,
             false => Ok(Vec::from_iter(
-                first..self.keys.len().min(first.saturating_add(wanted)),
+                first..self.count().min(first.saturating_add(wanted)),
             )),
         }
     }
@@ -344,7 +349,7 @@ impl ExecutionContext {
         let keys = keys.collect::<SqlResult<_>>()?;
         Ok(self.candidates.lock().as_mut().is_none_or(|noted| {
             noted.add(keys);
-            !noted.is_cut || !noted.is_deferred()
+            !noted.is_cut()
         }))
     }
 

@@ -44,6 +44,7 @@ use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{SqlError, SqlResult};
 
 pub(super) use self::deferrable::Deferrable;
+pub(super) use self::loops::FurtherRows;
 pub(crate) use self::loops::LoopQuery;
 use self::origin::{Origin, Trail};
 use self::refill::Refill;
@@ -123,23 +124,15 @@ impl LockedRows {
             continues: in_parts && has_locking_limit(&planned.plan),
         };
         let (rows, candidates, query) = Box::pin(open_noting(frame, planned, noting, &origin)).await?;
-        let locked = candidates
-            .map(|candidates| Self::new(frame, candidates, origin, query, (0, workspace.begin_epoch())));
+        let locked =
+            candidates.map(|candidates| Self::new(frame, candidates, origin, query, workspace.begin_epoch()));
         Ok((rows, locked.map(Arc::new)))
     }
 
-    /// The reader has skipped so many of the candidates, for the writes from this epoch on.
-    fn new(
-        frame: &Frame,
-        candidates: Candidates,
-        origin: Origin,
-        query: LockingQuery,
-        (skipped, epoch): (usize, u64),
-    ) -> Self {
+    /// The writes from this epoch on make it skip rows.
+    fn new(frame: &Frame, candidates: Candidates, origin: Origin, query: LockingQuery, epoch: u64) -> Self {
         let candidates = Arc::new(candidates);
-        let refill = query
-            .goes_on()
-            .then(|| Refill::new(candidates.clone(), query, skipped));
+        let refill = query.goes_on().then(|| Refill::new(candidates.clone(), query));
         Self {
             workspace: origin.workspace.clone(),
             origin: (candidates.is_deferred() || refill.is_some()).then_some(origin),
@@ -222,7 +215,7 @@ impl LockedRows {
             self.lock_tables(frame, always_waits).await?;
         }
         if always_waits && self.is_deferred() && (passed == 0 || passed.is_power_of_two()) {
-            let left = self.candidates.keys().len().saturating_sub(passed);
+            let left = self.candidates.count().saturating_sub(passed);
             let ahead = passed.max(1).min(left);
             self.candidates
                 .lock(&frame.run, passed, ahead, &frame.env)
@@ -296,7 +289,7 @@ async fn open_noting(
     let may_fail = is_pure && query.as_ref().is_some_and(|query| query.partners() > 0);
     match open(query, noting.is_deferred).await {
         Ok((_, Some(found), _))
-            if found.is_deferred() && (found.is_cut() || found.has_private_partition(&frame.run, env)?) => {}
+            if found.is_cut() || found.is_deferred() && found.has_private_partition(&frame.run, env)? => {}
         // A partner is computed for every row, also if a CASE spares the query that.
         Err(error) if may_fail && may_be_avoidable(&error) => {
             tracing::debug!(
@@ -350,7 +343,7 @@ impl<'a> Claim<'a> {
         candidates: &Candidates,
         (mut next, mut wanted): (usize, usize),
     ) -> SqlResult<(Changed, usize)> {
-        let (frame, count, mut rows) = (self.frame, candidates.keys().len(), Changed::new());
+        let (frame, count, mut rows) = (self.frame, candidates.count(), Changed::new());
         if self.is_late() {
             return Ok((rows, next.saturating_add(wanted).min(count).max(next)));
         }

@@ -39,7 +39,7 @@ mod transactions;
 mod unplanned;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
@@ -67,7 +67,7 @@ pub(crate) use self::subtransaction::Subtransaction;
 pub(super) use self::transactions::{Progress, can_commit};
 pub(super) use self::unplanned::RoutineStatement;
 use super::client::EngineSession;
-use super::cursor::Cursors;
+use super::cursor::{Cursors, LoopRows};
 use super::examined::NewChildren;
 use super::lagging::Lag;
 use super::replay::NoReplay;
@@ -84,6 +84,8 @@ pub(crate) struct RoutineRuntime {
     /// The same at the beginning of each running block with handlers, the outermost first.
     pub(super) blocks: Mutex<Vec<Pending>>,
     pub(super) cursors: Arc<Cursors>,
+    /// The loops of procedures over rows that it locks.
+    pub(super) loops: Mutex<Vec<Weak<LoopRows>>>,
     pub(super) lag: Lag,
     calls: OnceLock<Arc<CallStack<Spi>>>,
     new_children: Mutex<NewChildren>,
@@ -165,6 +167,7 @@ impl RoutineRuntime {
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
             blocks: Mutex::default(),
             cursors,
+            loops: Mutex::default(),
             lag: Lag::default(),
             calls: OnceLock::new(),
             new_children: Mutex::default(),

@@ -5,7 +5,7 @@
 //! or until the outermost such call has returned to its caller. Code that runs as the owner of a
 //! table hands no unread cursor on: nobody there has chosen to run it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::{Fields, Row};
@@ -198,17 +198,25 @@ impl Spi {
     }
 
     /// The same, again while it is outdated if no enclosing statement would restart.
-    async fn claim_current(&self, locked: &LockedRows, part: (usize, usize)) -> SqlResult<Changes> {
+    pub(in crate::engine) async fn claim_current(
+        &self,
+        locked: &LockedRows,
+        part: (usize, usize),
+    ) -> SqlResult<Changes> {
         if self.locks_by_statement() && Box::pin(self.needs_locks(locked, part)).await? {
             return Box::pin(self.until_current(&locked.prepared, || self.claim(locked, part))).await;
         }
         self.claim(locked, part).await
     }
 
-    /// Comes before a procedure ends its transaction. As in PostgreSQL, the cursors that have
-    /// locked their rows read the rest of them now, and so skip those that are changed by now.
+    /// Comes before a procedure ends its transaction. As in PostgreSQL, the loops and cursors that
+    /// have locked their rows read the rest of them now, and so skip those that are changed by now.
     pub(in crate::engine) async fn settle_cursors(&self) -> SqlResult<()> {
         let host = self.level().host.clone();
+        let loops = std::mem::take(&mut *host.loops.lock());
+        for rows in loops.iter().filter_map(Weak::upgrade) {
+            rows.settle(self).await?;
+        }
         for (name, cursor) in host.cursors.all() {
             let locked = cursor.query.locked.as_ref();
             if let Some(locked) = locked.filter(|locked| locked.has_locked_in(&host.workspace)) {

@@ -43,9 +43,7 @@ struct State {
 impl State {
     /// The number after the last known candidate.
     fn end(&self) -> usize {
-        self.parts
-            .last()
-            .map_or(0, |(start, part)| start + part.keys().len())
+        self.parts.last().map_or(0, |(start, part)| start + part.count())
     }
 
     /// The part that has the candidate with this number.
@@ -73,16 +71,20 @@ impl State {
 }
 
 impl Refill {
-    /// `skipped`: how many of the first candidates the reader has skipped without a claim.
-    pub(super) fn new(first: Arc<Candidates>, query: LockingQuery, skipped: usize) -> Self {
+    pub(super) fn new(first: Arc<Candidates>, query: LockingQuery) -> Self {
         Self(Mutex::new(State {
             parts: vec![(0, first)],
             query: Some(query),
-            skipped: Vec::from_iter(0..skipped),
+            skipped: Vec::new(),
             acted_at: None,
             undone_at: None,
             lasting_at: None,
         }))
+    }
+
+    /// The reader has passed the first part without a claim, and has skipped so many of it.
+    pub(super) fn note_skipped(&self, count: usize) {
+        self.0.lock().skipped = Vec::from_iter(0..count);
     }
 
     /// How many candidates before this number are skipped.
@@ -191,7 +193,7 @@ impl Refill {
             state.lasting_at = Some(first);
         }
         state.query = Some(query);
-        let part = part?.filter(|part| !part.keys().is_empty());
+        let part = part?.filter(|part| part.count() > 0);
         state.parts.extend(part.map(|part| (known, Arc::new(part))));
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! What the body of a routine may ask of its call.
 
+use std::any::Any;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
@@ -8,7 +9,7 @@ use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Shape, Variables};
 use meridian_sql_executor::{ExecutionContext, Rows};
 use meridian_sql_ir::catalog::Routine;
-use meridian_sql_ir::expr::{Env, Fields};
+use meridian_sql_ir::expr::{Env, Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_parser::plpgsql::Handlers;
@@ -25,7 +26,7 @@ use super::embedded::require_same_fields;
 use super::spi::Present;
 use super::statements::Reading;
 use super::{Embedded, Spi, Subtransaction};
-use crate::engine::cursor::Caller;
+use crate::engine::cursor::{Caller, LoopRows};
 use crate::engine::frame::Frame;
 use crate::engine::plans::may_read_catalog;
 use crate::syntax;
@@ -182,8 +183,15 @@ impl plpgsql::Spi for Spi {
         statement: &Embedded,
         variables: &dyn Variables,
         reader: Reader,
-    ) -> impl Future<Output = SqlResult<LoopSource>> {
+    ) -> impl Future<Output = SqlResult<(Fields, LoopSource)>> {
         self.begin_loop(statement, variables, reader)
+    }
+
+    async fn fetch_locked(&self, rows: &(dyn Any + Send + Sync)) -> SqlResult<Vec<Row>> {
+        match rows.downcast_ref::<LoopRows>() {
+            Some(rows) => Box::pin(rows.fetch(self)).await,
+            None => Err(SqlError::internal("a loop has the rows of another engine")),
+        }
     }
 
     async fn open_cursor(

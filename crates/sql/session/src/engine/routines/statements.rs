@@ -26,9 +26,6 @@ use crate::engine::plans::trial::unaudited;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
 
-/// A cursor cannot spill, so a loop gets one only if its rows fit so many times into its memory.
-const LOOP_CURSOR_SHARE: usize = 16;
-
 /// A statement that has begun. If it writes, it has written everything.
 pub(crate) struct Opened {
     /// `None`: it is of a kind that returns no rows.
@@ -36,9 +33,9 @@ pub(crate) struct Opened {
     pub(crate) rows: Rows<'static>,
     /// How many rows it has changed, if it is of a kind that does.
     pub(crate) changed: Option<u64>,
-    /// For the query of a cursor that locks.
+    /// For the query of a cursor that locks, or that of a buffered loop if it also has a LIMIT.
     pub(crate) locked: Option<Arc<LockedRows>>,
-    /// For that of a loop, if it also has a LIMIT.
+    /// For that of any other such loop.
     pub(crate) limited: Option<Box<LoopQuery>>,
 }
 
@@ -64,7 +61,7 @@ pub(super) enum Reading {
     /// The same, by a loop that may end early.
     UntilExit,
     /// By a loop whose rows outlast their snapshot.
-    Buffered { may_commit: bool },
+    Buffered,
     /// Through a cursor. If the query locks, then perhaps only the rows that are fetched.
     Locking { may_defer: bool },
 }
@@ -107,23 +104,6 @@ impl Opened {
             rows,
             held,
         })
-    }
-
-    /// Reads ahead to learn whether all its rows need no more than so many bytes.
-    async fn fits(&mut self, mut held: Held, bytes: usize) -> SqlResult<bool> {
-        let (mut rows, mut ahead) = (
-            std::mem::replace(&mut self.rows, stream::empty().boxed()).fuse(),
-            Vec::new(),
-        );
-        while held.bytes() <= bytes
-            && let Some(batch) = rows.try_next().await?
-        {
-            held.add_rows(&batch)?;
-            ahead.push(Ok(batch));
-        }
-        let fits = rows.is_done();
-        self.rows = stream::iter(ahead).chain(rows).boxed();
-        Ok(fits)
     }
 
     pub(super) fn counted(mut self, call: Option<Box<NestedCall>>) -> Self {
@@ -203,17 +183,9 @@ impl Spi {
             }
         }
         let may_defer = reader.may_stop && !self.outlasts_snapshot(reader);
-        let (opened, planned) = self
+        let (mut opened, planned) = self
             .begin(query, variables, Reading::Locking { may_defer })
             .await?;
-        self.rows_for_cursor(opened, planned).await
-    }
-
-    async fn rows_for_cursor(
-        &self,
-        mut opened: Opened,
-        planned: Option<Arc<Planned>>,
-    ) -> SqlResult<CursorResult> {
         let locked = opened.locked.take();
         let Collected {
             columns, rows, held, ..
@@ -241,36 +213,32 @@ impl Spi {
         statement: &Embedded,
         variables: &dyn Variables,
         reader: Reader,
-    ) -> SqlResult<LoopSource> {
+    ) -> SqlResult<(Fields, LoopSource)> {
         let reading = match reader.may_stop {
-            _ if self.outlasts_snapshot(reader) => Reading::Buffered {
-                may_commit: reader.may_commit && self.may_commit(),
-            },
+            _ if self.outlasts_snapshot(reader) => Reading::Buffered,
             true => Reading::UntilExit,
             false => Reading::Streaming,
         };
         statement.is_for_loop.store(true, Ordering::Relaxed);
         let (mut opened, planned) = self.begin(statement, variables, reading).await?;
-        let room = self.level().run.memory.limit() / LOOP_CURSOR_SHARE;
-        if opened.locked.is_some() && Box::pin(opened.fits(self.hold(), room)).await? {
-            let result = Box::pin(self.rows_for_cursor(opened, planned)).await?;
-            return self
-                .add_cursor(None, &statement.prepared, result, false, None)
-                .map(LoopSource::Cursor);
+        let columns = opened.columns.take().unwrap_or_default();
+        let Some(plan) = (planned.as_ref()).and_then(|planned| planned.statement.properties.cursor.as_ref())
+        else {
+            return Ok((columns, LoopSource::Rows(opened.rows)));
+        };
+        let host = self.level().host.clone();
+        let rows = Arc::new(LoopRows::new(
+            opened,
+            plan,
+            host.workspace.clone(),
+            self.loop_demand(),
+        ));
+        if self.may_commit() {
+            let mut loops = host.loops.lock();
+            loops.retain(|earlier| earlier.strong_count() > 0);
+            loops.push(Arc::downgrade(&rows));
         }
-        let cursor = planned
-            .as_ref()
-            .and_then(|planned| planned.statement.properties.cursor.as_ref());
-        if let Some(cursor) = cursor {
-            let own = LoopRows::new(cursor, self.level().host.workspace.clone());
-            opened.rows = own.unchanged(
-                opened.rows,
-                opened.limited.take(),
-                self.loop_demand(),
-                self.is_open(),
-            );
-        }
-        Ok(LoopSource::Rows(opened.columns.unwrap_or_default(), opened.rows))
+        Ok((columns, LoopSource::Locked(rows)))
     }
 
     /// The value of a query with one column and at most one row.
@@ -386,11 +354,10 @@ impl Spi {
         let is_kept = matches!(reading, Reading::Streaming | Reading::UntilExit);
         let (mut locked, mut limited) = (None, None);
         let is_limited = properties.cursor.is_some() && has_locking_limit(plan);
-        // Only a cursor can learn of a COMMIT, or restart alone for a row beyond its LIMIT.
         let through_cursor = match reading {
             _ if is_change || !properties.locks || properties.cursor.is_none() => None,
             Reading::Locking { may_defer } => Some(may_defer),
-            Reading::Buffered { may_commit } if may_commit || is_limited => Some(false),
+            Reading::Buffered if is_limited => Some(false),
             _ => None,
         };
         let rows: Rows<'static> = if is_change && planned.columns.is_none() {
@@ -412,17 +379,18 @@ impl Spi {
             }
             locked = found;
             rows
-        } else if is_change || !is_query || matches!(reading, Reading::Buffered { .. }) {
+        } else if is_change || !is_query || reading == Reading::Buffered {
             let rows = frame.open(&planned.statement).await?;
             let all = frame.run.buffered(rows, &frame.env).await;
             self.follow_transaction();
             all?
         } else if is_kept && is_limited {
-            let (host, reader) = (
-                self.level().host.clone(),
+            let (workspace, reader) = (
+                self.level().host.workspace.clone(),
                 (self.loop_demand(), reading == Reading::UntilExit),
             );
-            let (rows, query) = Box::pin(LoopQuery::start(frame, &planned.statement, host, reader)).await?;
+            let (rows, query) =
+                Box::pin(LoopQuery::start(frame, &planned.statement, &workspace, reader)).await?;
             limited = Some(query);
             rows
         } else {

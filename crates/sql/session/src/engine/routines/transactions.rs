@@ -25,7 +25,6 @@ use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::expr::{Expr, Kind, Row};
 use meridian_sql_ir::plan::Plan;
-use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -146,18 +145,6 @@ impl Spi {
         answer.await.map_err(|_| gone())??;
         self.follow_transaction();
         Ok(())
-    }
-
-    /// A test of whether a transaction of this call has yet to end.
-    pub(super) fn is_open(&self) -> impl Fn(&Arc<Workspace>) -> bool + Send + use<> {
-        let control = self.control.clone();
-        move |workspace: &Arc<Workspace>| {
-            let Some(control) = &control else { return true };
-            let present = control.present.lock();
-            present
-                .as_ref()
-                .is_none_or(|(host, _)| Arc::ptr_eq(&host.workspace, workspace))
-        }
     }
 
     /// Whether it has ended a transaction or belongs to a fetch, and has READ COMMITTED.

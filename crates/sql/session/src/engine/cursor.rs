@@ -30,7 +30,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::loop_rows::LoopRows;
 use self::moves::Moves;
-pub(super) use self::plan::{CursorPlan, returns_locked_rows};
+pub(super) use self::plan::{CursorPlan, limit_locked_rows, returns_locked_rows};
 pub(super) use self::routine::DefinerCall;
 pub(super) use self::rows::CountedRows;
 use self::rows::{CursorRows, Keeping, Source};

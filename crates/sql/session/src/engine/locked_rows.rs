@@ -43,7 +43,7 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{SqlError, SqlResult};
 
-pub(super) use self::deferrable::Deferrable;
+pub(super) use self::deferrable::{Deferrable, below_results};
 pub(super) use self::loops::FurtherRows;
 pub(crate) use self::loops::LoopQuery;
 use self::origin::{Origin, Trail};

@@ -46,7 +46,7 @@ pub(super) use self::cache::{PlanCache, Validity, Variants, kept_plan, last_plan
 use self::catalog_reads::CatalogReads;
 pub(super) use self::catalog_reads::may_read_catalog;
 pub(super) use self::shared::SharedTemplates;
-use super::cursor::CursorPlan;
+use super::cursor::{CursorPlan, limit_locked_rows};
 use super::frame::Frame;
 use super::inlining::inline_functions;
 use super::locked_rows::Deferrable;
@@ -285,6 +285,9 @@ impl Bound {
         }
         properties.uses_user_objects |= has_inlined;
         properties.shown = Shown::by(&mut query);
+        if properties.locks && matches!(to, Destination::Client | Destination::RoutineCursor) {
+            limit_locked_rows(&mut query);
+        }
         let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
             query = binder.shown_query(query)?;

@@ -416,7 +416,9 @@ impl EngineSession {
             (Plannable::Dml(_), _) if self.row_limit > 0 && self.depth == 0 => self.row_limit,
             _ => return None,
         };
-        (!plan.properties.writes).then_some(first)
+        // The routines of a query may write, unless it must commit before it returns a row.
+        let is_query = plan.properties.locks && !plan.plan.writes() && !self.block.is_autocommit();
+        (!plan.properties.writes || is_query).then_some(first)
     }
 
     /// Starts such a query, and locks these rows.

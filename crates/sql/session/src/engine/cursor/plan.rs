@@ -12,6 +12,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::current::RowKeys;
 use crate::engine::describe::fields_of;
+use crate::engine::locked_rows::below_results;
 
 /// What a cursor knows about its query.
 #[derive(Clone, Default)]
@@ -96,6 +97,21 @@ impl CursorPlan {
             tables,
             keys,
         })
+    }
+}
+
+/// Gives the LIMIT of a query to the locking clause of its subquery, if only columns are computed
+/// between them. Then it is known that each row of the query is a locked one.
+pub(in crate::engine) fn limit_locked_rows(query: &mut Query) {
+    let outer = below_results(&mut query.plan);
+    if let Plan::Limit(rows, limit) = outer
+        && limit.offset.is_none()
+        && limit.with_ties.is_none()
+        && let Plan::Lock(input, _) = below_results(rows)
+        && !matches!(**input, Plan::Limit(..))
+    {
+        **input = Plan::Limit(Box::new(input.take()), limit.clone());
+        *outer = rows.take();
     }
 }
 

@@ -320,7 +320,7 @@ fn row_count(count: usize) -> Expr {
 }
 
 /// The operator that gives a query its rows, one for one.
-fn below_results(plan: &mut Plan) -> &mut Plan {
+pub(in crate::engine) fn below_results(plan: &mut Plan) -> &mut Plan {
     match plan {
         Plan::Project(input, _) | Plan::With(_, input) => with_stack(move || below_results(input)),
         other => other,

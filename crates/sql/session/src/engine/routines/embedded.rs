@@ -15,7 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
 
 use super::spi::Present;
-use crate::engine::cursor::returns_locked_rows;
+use crate::engine::cursor::{limit_locked_rows, returns_locked_rows};
 use crate::engine::describe::fields_of;
 use crate::engine::frame::Frame;
 use crate::engine::plans::{Destination, Plannable, StatementPlan, Validity, Variants};
@@ -245,7 +245,8 @@ pub(super) fn capture(
         .checking(Checks::Names);
     binder.variables = Some(&recorder);
     let query = body.bind(&mut binder);
-    let query = query.inspect_err(|_| note_relations(&frame.run, &frame.env, body, &binder.uses))?;
+    let mut query = query.inspect_err(|_| note_relations(&frame.run, &frame.env, body, &binder.uses))?;
+    limit_locked_rows(&mut query);
     let bound = Bound {
         returns_locked_rows: returns_locked_rows(&query.plan),
         shapes: query

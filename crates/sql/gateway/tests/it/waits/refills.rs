@@ -1,7 +1,11 @@
 //! A row that its own transaction has changed does not count against the LIMIT of a query that has
 //! locked its rows first.
 
-use super::script::{Sessions, connect, read_committed};
+use std::future::poll_fn;
+
+use tokio_postgres::{AsyncMessage, NoTls};
+
+use super::script::{Sessions, connect, eventually, read_committed};
 
 const ROWS: &str = "
     a: INSERT INTO t SELECT i, 10 * i FROM generate_series(5, 200) i
@@ -170,10 +174,8 @@ async fn later_rows_move_up_in_a_portal() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(ROWS).await;
     let mut client = connect(sessions.config()).await;
-    for query in QUERIES
-        .into_iter()
-        .filter(|query| !query.contains("same") && !query.contains("looked"))
-    {
+    let writes = "SELECT logged(n) FROM t ORDER BY id LIMIT 3 FOR UPDATE";
+    for query in QUERIES.into_iter().chain([writes]) {
         let transaction = client.transaction().await.unwrap();
         let portal = transaction.bind(query, &[]).await.unwrap();
         let fetch = async |limit| {
@@ -379,47 +381,254 @@ async fn rows_beyond_the_limit_keep_their_advisory_locks_when_a_fetch_restarts()
     }
 }
 
+/// As above. The new row 5 is computed twice, as in PostgreSQL, and row 4 once.
+#[tokio::test]
+async fn a_fetch_that_restarts_leaves_the_effects_of_a_row_once() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let count = "id <> 4 OR set_config('my.four', current_setting('my.four') || '+', false) > ''";
+    let counted = "SELECT current_setting('my.four') => +";
+    let locked = "SELECT pg_advisory_unlock(4), pg_advisory_unlock(4) => t|f";
+    for (condition, check) in [
+        (count.to_owned(), counted),
+        (format!("pg_try_advisory_xact_lock(id) AND ({count})"), counted),
+        ("pg_try_advisory_lock(id)".to_owned(), locked),
+    ] {
+        let script = format!(
+            "
+            a: SET my.four = ''
+            a: BEGIN; DECLARE k CURSOR FOR SELECT n, {condition} FROM t ORDER BY id LIMIT 3 FOR UPDATE
+            a: DELETE FROM t WHERE id < 3
+            b: BEGIN; UPDATE t SET n = 51 WHERE id = 5
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => 30|t 40|t 51|t
+            a: {check}
+            a: ROLLBACK; UPDATE t SET n = 50 WHERE id = 5"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// The restart undoes the transaction's lock on 4, and not what else that row has done. PostgreSQL
+/// returns the rows.
+#[tokio::test]
+async fn a_fetch_that_restarts_fails_rather_than_repeat_a_lasting_effect() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(ROWS).await;
+    let create = "
+        a: CREATE FUNCTION taken(i int) RETURNS bool LANGUAGE plpgsql \
+            AS 'BEGIN RETURN pg_try_advisory_lock(i); END'
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on";
+    sessions.run(create).await;
+    for (effect, count) in [
+        ("pg_try_advisory_lock(-id)", "t|t|f"),
+        ("taken(-id)", "t|t|f"),
+        ("pg_advisory_unlock(-id)", "f|f|f"),
+    ] {
+        let script = format!(
+            "
+            a: SELECT pg_advisory_lock(-4)
+            a: BEGIN; DECLARE k CURSOR FOR SELECT pg_try_advisory_xact_lock(id), {effect} \
+                FROM t ORDER BY id LIMIT 3 FOR UPDATE
+            a: DELETE FROM t WHERE id < 3
+            b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 5
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => error 40001
+            a: ROLLBACK; SELECT pg_advisory_unlock(-4), pg_advisory_unlock(-4), pg_advisory_unlock(-4) => {count}"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_fetch_that_restarts_sends_the_messages_of_a_row_once() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let create = "a: CREATE FUNCTION told(i int) RETURNS bool LANGUAGE plpgsql \
+        AS $$ BEGIN RAISE NOTICE '%', i; RETURN true; END $$";
+    sessions.run(create).await;
+    let (client, mut connection) = tokio_postgres::connect(sessions.config(), NoTls).await.unwrap();
+    let (sender, mut messages) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+            match message {
+                AsyncMessage::Notice(notice) => sender.send(notice.message().to_owned()).unwrap(),
+                AsyncMessage::Notification(sent) => sender.send(sent.payload().to_owned()).unwrap(),
+                _ => {}
+            }
+        }
+    });
+    client.batch_execute("LISTEN c").await.unwrap();
+    for columns in [
+        "told(id)",
+        "told(id), pg_try_advisory_xact_lock(id)",
+        "pg_notify('c', id::text)",
+    ] {
+        let declare = format!(
+            "BEGIN; DECLARE k CURSOR FOR SELECT {columns} FROM t ORDER BY id LIMIT 3 FOR UPDATE;
+            UPDATE t SET n = n WHERE id < 3"
+        );
+        client.batch_execute(&declare).await.unwrap();
+        sessions
+            .run("b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 5")
+            .await;
+        let commit = async {
+            let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+            eventually(sessions.client("c"), waiting, "1").await;
+            sessions.run("b: COMMIT").await;
+        };
+        let fetch = client.batch_execute("FETCH ALL k; NOTIFY c, 'end'; COMMIT");
+        tokio::join!(fetch, commit).0.unwrap();
+        let mut count = 0;
+        while let Some(text) = messages.recv().await.filter(|text| text != "end") {
+            count += usize::from(text == "4");
+        }
+        assert_eq!(count, 1, "{columns}");
+    }
+}
+
 #[tokio::test]
 async fn a_loop_that_commits_spills_large_rows() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(ROWS).await;
+    if std::env::var("POSTGRES").is_err() {
+        sessions
+            .run("a: ALTER ROLE ALL SET meridian.user_memory_limit = '16MB'")
+            .await;
+        sessions.reconnect().await;
+        sessions.run("a: SHOW meridian.user_memory_limit => 16MB").await;
+    }
     sessions
-        .run("a: ALTER ROLE ALL SET meridian.user_memory_limit = '16MB'")
+        .run("a: CREATE PROCEDURE finish() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'")
         .await;
-    sessions.reconnect().await;
-    let script = "
-        a: SHOW meridian.user_memory_limit => 16MB
+    // Row 120 changes before the first transaction ends, and row 130 afterwards. The last rows are
+    // small, because those beyond a LIMIT are computed ahead, and cannot spill.
+    for (before, limit, end, expected) in [
+        ("", "", "COMMIT", "198 200"),
+        ("", "LIMIT 150", "COMMIT", "150 152"),
+        ("", "LIMIT 150", "ROLLBACK", "150 152"),
+        ("COMMIT;", "LIMIT 150", "CALL finish()", "150 152"),
+        ("COMMIT;", "LIMIT 150", "NULL", "150 153"),
+    ] {
+        let script = format!(
+            "a: DO $$ DECLARE r record; got int := 0; BEGIN {before} \
+                FOR r IN SELECT id, CASE WHEN id < 156 THEN repeat(id::text, 50000) END \
+                    FROM t ORDER BY id {limit} FOR UPDATE LOOP \
+                    got := got + 1; \
+                    IF got = 1 THEN UPDATE t SET n = n WHERE id IN (2, 120); END IF; \
+                    IF got = 60 THEN UPDATE t SET n = n WHERE id = 130; END IF; \
+                    IF got % 50 = 0 THEN {end}; END IF; \
+                END LOOP; ASSERT got || ' ' || r.id = '{expected}', got || ' ' || r.id; END $$"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_loop_awaits_and_rechecks_the_rows_that_move_up() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    for (before, end) in [("", ""), ("", "COMMIT;"), ("COMMIT;", ""), ("COMMIT;", "COMMIT;")] {
+        let script = format!(
+            "
+            b: BEGIN; UPDATE t SET n = 41 WHERE id = 4
+            a: DO $$ DECLARE r record; got int[]; BEGIN {before} \
+                FOR r IN SELECT id, n FROM t ORDER BY id LIMIT 3 FOR UPDATE LOOP got := got || r.n; \
+                    UPDATE t SET n = n WHERE id = 2 AND r.id = 1; {end} \
+                END LOOP; ASSERT got = '{{10, 30, 41}}', got::text; END $$ => waits
+            b: COMMIT
+            a resumes
+            a: UPDATE t SET n = 40 WHERE id = 4"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// Keys of 32 columns for 100,000 rows need over 64 MiB.
+#[tokio::test]
+async fn a_loop_fills_its_limit_however_large_its_keys_are() {
+    let columns = String::from_iter((1..32).map(|at| format!("k{at} int DEFAULT 0, ")));
+    let key = String::from_iter((1..32).map(|at| format!(", k{at}")));
+    let script = format!(
+        "
+        a: CREATE TABLE wide (id int, {columns} PRIMARY KEY (id{key})); INSERT INTO wide VALUES (1), (2), (3)
         a: DO $$ DECLARE r record; got int := 0; BEGIN \
-            FOR r IN SELECT repeat(id::text, 40000) FROM t ORDER BY id FOR UPDATE LOOP got := got + 1; \
-                IF got = 1 THEN DELETE FROM t WHERE id = 2; END IF; \
-                IF got % 50 = 0 THEN COMMIT; END IF; \
-            END LOOP; ASSERT got = 199, got::text; END $$";
-    sessions.run(script).await;
-}
-
-#[tokio::test]
-async fn a_volatile_query_rechecks_a_later_row_with_the_columns_that_it_joins() {
-    let script = format!(
-        "{ROWS}
-        a: BEGIN; DECLARE k CURSOR FOR SELECT same(n), y FROM t \
-            LEFT JOIN (SELECT x AS id, x + 1 AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
-        a: DELETE FROM t WHERE id = 1
-        b: BEGIN; UPDATE t SET n = 41 WHERE id = 4
-        a: FETCH ALL k => waits
-        b: COMMIT
-        a resumes => 20|3 30|4 41|5"
+            FOR r IN SELECT id FROM wide, generate_series(1, 99999) ORDER BY id LIMIT 100000 FOR UPDATE OF wide LOOP \
+                got := got + 1; \
+                IF got = 1 THEN UPDATE wide SET k1 = k1 WHERE id = 2; COMMIT; END IF; \
+            END LOOP; ASSERT got = 100000 AND r.id = 3, got::text; END $$"
     );
     read_committed(&script).await;
 }
 
+/// The volatile query could not run again if a joined column failed, so it does not keep them.
 #[tokio::test]
-async fn a_joined_column_that_fails_takes_no_advisory_lock_twice() {
-    let script = format!(
-        "{ROWS}
-        a: BEGIN; DECLARE k CURSOR FOR SELECT pg_try_advisory_lock(id), CASE WHEN id <> 2 THEN y END FROM t \
-            LEFT JOIN (SELECT x AS id, 2 / (x - 2) AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
-        a: FETCH ALL k => t|NULL t|NULL t|2
-        a: SELECT pg_advisory_unlock(1), pg_advisory_unlock(1) => t|f"
-    );
-    read_committed(&script).await;
+async fn a_later_row_is_rechecked_with_computed_columns_unless_the_query_is_volatile() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(ROWS).await;
+    for (volatility, expected) in [("STABLE", "20|3 30|4 41|5"), ("VOLATILE", "error 40001")] {
+        let script = format!(
+            "
+            a: SET meridian.read_committed = on; ALTER FUNCTION same {volatility}
+            a: BEGIN; DECLARE k CURSOR FOR SELECT same(n), y FROM t \
+                LEFT JOIN (SELECT x AS id, x + 1 AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
+            a: DELETE FROM t WHERE id = 1
+            b: SET meridian.read_committed = on
+            b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 4
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => {expected}
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_joined_column_that_fails_repeats_no_effect() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let create = "a: SET my.count = ''; CREATE FUNCTION taken(i int) RETURNS bool LANGUAGE plpgsql \
+        AS 'BEGIN RETURN pg_try_advisory_lock(i); END'";
+    sessions.run(create).await;
+    let unlock = "pg_advisory_unlock(1), pg_advisory_unlock(1) => t|f";
+    for (effect, check) in [
+        ("pg_try_advisory_lock(id)", unlock),
+        ("taken(id)", unlock),
+        ("nextval('drawn') > 0", "currval('drawn') => 3"),
+        (
+            "set_config('my.count', current_setting('my.count') || id, false) > ''",
+            "current_setting('my.count') => 123",
+        ),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR SELECT {effect}, CASE WHEN id <> 2 THEN y END FROM t \
+                LEFT JOIN (SELECT x AS id, 2 / (x - 2) AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
+            a: FETCH ALL k => t|NULL t|NULL t|2
+            a: SELECT {check}
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn later_rows_move_up_under_the_limit_of_an_outer_query() {
+    read_committed(
+        "
+        a: CREATE VIEW locking AS SELECT id, n + 1 AS m FROM t ORDER BY id FOR UPDATE
+        a: BEGIN; DECLARE k CURSOR FOR SELECT m FROM locking LIMIT 2; FETCH k => 11
+        a: DELETE FROM t WHERE id = 2; FETCH ALL k => 31
+        b: SELECT id FROM t ORDER BY id FOR UPDATE SKIP LOCKED => 4
+        a: ROLLBACK; INSERT INTO t SELECT generate_series(5, 20)
+        a: DO $$ DECLARE r record; got int[]; BEGIN \
+            FOR r IN SELECT id FROM (SELECT id FROM t ORDER BY id FOR UPDATE) s LIMIT 12 LOOP \
+                got := got || r.id; DELETE FROM t WHERE id = 11; \
+            END LOOP; ASSERT got[10:] = '{10, 12, 13}', got::text; END $$",
+    )
+    .await;
 }

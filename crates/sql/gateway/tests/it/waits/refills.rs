@@ -515,7 +515,7 @@ async fn a_loop_that_commits_spills_large_rows() {
     ] {
         let script = format!(
             "a: DO $$ DECLARE r record; got int := 0; BEGIN {before} \
-                FOR r IN SELECT id, CASE WHEN id < 156 THEN repeat(id::text, 50000) END \
+                FOR r IN SELECT id, CASE WHEN id < 156 THEN repeat(id::text, 40000) END \
                     FROM t ORDER BY id {limit} FOR UPDATE LOOP \
                     got := got + 1; \
                     IF got = 1 THEN UPDATE t SET n = n WHERE id IN (2, 120); END IF; \
@@ -556,7 +556,8 @@ async fn a_loop_fills_its_limit_however_large_its_keys_are() {
         "
         a: CREATE TABLE wide (id int, {columns} PRIMARY KEY (id{key})); INSERT INTO wide VALUES (1), (2), (3)
         a: DO $$ DECLARE r record; got int := 0; BEGIN \
-            FOR r IN SELECT id FROM wide, generate_series(1, 99999) ORDER BY id LIMIT 100000 FOR UPDATE OF wide LOOP \
+            FOR r IN SELECT id FROM wide, generate_series(1, CASE id WHEN 1 THEN 99999 ELSE 1 END) \
+                ORDER BY id LIMIT 100000 FOR UPDATE OF wide LOOP \
                 got := got + 1; \
                 IF got = 1 THEN UPDATE wide SET k1 = k1 WHERE id = 2; COMMIT; END IF; \
             END LOOP; ASSERT got = 100000 AND r.id = 3, got::text; END $$"

@@ -16,9 +16,6 @@ use super::current::KeyedTable;
 use crate::engine::locked_rows::{FurtherRows, LockedRows, LoopQuery};
 use crate::engine::routines::{Opened, Spi};
 
-/// So many rows at a time are read before a transaction ends. No memory is counted for them.
-const SETTLED_ROWS: usize = 50;
-
 /// The rows that the query of a FOR loop locks.
 pub(in crate::engine) struct LoopRows(Mutex<State>);
 
@@ -80,11 +77,10 @@ impl LoopRows {
     /// Comes before its transaction ends. As in PostgreSQL, it reads the rest of its rows now.
     pub(super) async fn settle(&self, spi: &Spi) -> SqlResult<()> {
         let (mut state, level, env) = (self.0.lock().await, spi.level(), spi.env()?);
-        let (mut rest, mut count) = (Spool::new(&level.run), SETTLED_ROWS);
-        while count == SETTLED_ROWS {
-            let rows = state.take(spi, SETTLED_ROWS).await?;
-            count = rows.len();
-            rest.append(rows, &level.run, &env).await?;
+        let mut rest = Spool::new(&level.run);
+        // The rows may be large, so they go singly.
+        while let Some(row) = state.take(spi, 1).await?.pop() {
+            rest.append(vec![row], &level.run, &env).await?;
         }
         state.rows = rest.share().await?.rows().fuse();
         (state.workspace, state.further) = (None, None);

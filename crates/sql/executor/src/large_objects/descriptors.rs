@@ -28,7 +28,7 @@ pub struct Version {
 }
 
 /// The descriptors by their numbers. A clone shares them, so a savepoint copies nothing.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Descriptors {
     /// Each with how many were opened before it, since numbers are used again.
     open: RedBlackTreeMapSync<i32, (u64, Descriptor)>,

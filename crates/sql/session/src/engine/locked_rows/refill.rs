@@ -8,7 +8,7 @@
 //! | while it computed the rows, the query has | the next claim |
 //! |---|---|
 //! | done nothing that was undone | returns the same results |
-//! | taken locks, changed settings or notified | rechecks each row, which does so again |
+//! | locked, notified, changed settings or descriptors | rechecks each row, which does so again |
 //! | also done what no rollback undoes, or has written | fails with 40001 |
 
 use std::sync::Arc;
@@ -176,6 +176,7 @@ impl Refill {
             (
                 scope.held.mark(),
                 scope.signals.lock().mark(),
+                scope.descriptors.read(Clone::clone),
                 requests.lock().clone(),
             )
         };

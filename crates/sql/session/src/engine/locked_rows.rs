@@ -282,11 +282,16 @@ async fn open_noting(
         let rows = frame.run.buffered(query.part(), env).await?;
         SqlResult::Ok((rows, query.take_candidates(), query))
     };
-    // Only a pure query may run twice, so any other does without partners that could fail.
+    // A query that must not run twice does without partners that could fail.
     let is_pure = origin.is_pure();
-    let query = (origin.query.clone())
-        .filter(|query| noting.is_deferred || noting.continues && (query.has_certain_partners || is_pure));
-    let may_fail = is_pure && query.as_ref().is_some_and(|query| query.partners() > 0);
+    let query = origin.query.clone().filter(|query| {
+        noting.is_deferred
+            || noting.continues
+                && (query.has_certain_partners || is_pure || query.may_run_twice(&env.catalog))
+    });
+    let may_fail = query
+        .as_ref()
+        .is_some_and(|query| query.partners() > 0 && (is_pure || !query.has_certain_partners));
     match open(query, noting.is_deferred).await {
         Ok((_, Some(found), _))
             if found.is_cut() || found.is_deferred() && found.has_private_partition(&frame.run, env)? => {}

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::observers::names;
 use meridian_sql_ir::catalog::{Catalog, Routine, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
@@ -32,6 +33,8 @@ pub(in crate::engine) struct Deferrable {
     pub(super) has_certain_partners: bool,
     /// Whether it matters how many of its rows are computed, and how often.
     pub(super) has_effects: bool,
+    /// Whether it calls a built-in function that [must not run twice](counts_calls).
+    has_counted_calls: bool,
     routines: Vec<Arc<Routine>>,
 }
 
@@ -89,6 +92,10 @@ impl Deferrable {
                 routines.push(callee.routine.clone());
             }
         });
+        let has_counted_calls = has_node(&query.plan, |node| {
+            node.is_volatile_node()
+                && matches!(&node.kind, Kind::Call { function, .. } if counts_calls(function.name))
+        });
         let query = (!partners.is_empty()).then(|| Query {
             plan: query.plan.clone(),
             columns: [&query.columns[..], partners].concat(),
@@ -99,6 +106,7 @@ impl Deferrable {
             locks_first,
             has_certain_partners,
             has_effects,
+            has_counted_calls,
             routines,
         })
     }
@@ -108,6 +116,25 @@ impl Deferrable {
         self.routines
             .iter()
             .any(|routine| catalog.observes_writes(routine))
+    }
+
+    /// Whether a second run would at most leave gaps in sequences and repeat notices. As for
+    /// [`Catalog::observes_writes`], the words of its routines decide.
+    pub(super) fn may_run_twice(&self, catalog: &Catalog) -> bool {
+        let (mut waiting, mut seen) = (Vec::from_iter(&self.routines), BTreeSet::new());
+        while let Some(routine) = waiting.pop() {
+            if !seen.insert(routine.oid) {
+                continue;
+            }
+            let texts = routine.definitions().chain([&routine.body]);
+            for name in texts.map(String::as_str).flat_map(names) {
+                if counts_calls(&name) {
+                    return false;
+                }
+                waiting.extend(catalog.routines_named(&name));
+            }
+        }
+        !self.has_counted_calls && !self.may_write(catalog)
     }
 
     pub(super) fn locks_first(&self) -> bool {
@@ -385,6 +412,14 @@ fn has_node(plan: &Plan, test: impl Fn(&Expr) -> bool) -> bool {
 /// Whether a node calls a function that uses the session or the store, such as `nextval`.
 fn waits(node: &Expr) -> bool {
     matches!(&node.kind, Kind::Call { function, .. } if matches!(function.implementation, Implementation::Waiting(_)))
+}
+
+/// Whether a word may name a built-in function or a command of which a second call leaves a trace,
+/// such as `pg_advisory_lock`, `setval`, `set_config` or `lowrite`.
+fn counts_calls(name: &str) -> bool {
+    let families = ["pg_", "set", "lo_", "loread", "lowrite"];
+    let harmless = ["_xact_lock", "pg_catalog", "pg_notify", "pg_sleep"];
+    families.iter().any(|start| name.starts_with(start)) && !harmless.iter().any(|part| name.contains(part))
 }
 
 fn is_volatile_routine(node: &Expr) -> bool {

@@ -547,38 +547,130 @@ async fn a_loop_awaits_and_rechecks_the_rows_that_move_up() {
     }
 }
 
-/// Keys of 32 columns for 100,000 rows need over 64 MiB.
+/// Keys of 7,440 characters for 8,000 rows need over 64 MiB. A longer value would count only once.
 #[tokio::test]
 async fn a_loop_fills_its_limit_however_large_its_keys_are() {
-    let columns = String::from_iter((1..32).map(|at| format!("k{at} int DEFAULT 0, ")));
+    let columns = String::from_iter((1..32).map(|at| format!("k{at} char(240) DEFAULT '', ")));
     let key = String::from_iter((1..32).map(|at| format!(", k{at}")));
     let script = format!(
         "
         a: CREATE TABLE wide (id int, {columns} PRIMARY KEY (id{key})); INSERT INTO wide VALUES (1), (2), (3)
         a: DO $$ DECLARE r record; got int := 0; BEGIN \
-            FOR r IN SELECT id FROM wide, generate_series(1, CASE id WHEN 1 THEN 99999 ELSE 1 END) \
-                ORDER BY id LIMIT 100000 FOR UPDATE OF wide LOOP \
+            FOR r IN SELECT id FROM wide, generate_series(1, CASE id WHEN 1 THEN 7999 ELSE 1 END) \
+                ORDER BY id LIMIT 8000 FOR UPDATE OF wide LOOP \
                 got := got + 1; \
                 IF got = 1 THEN UPDATE wide SET k1 = k1 WHERE id = 2; COMMIT; END IF; \
-            END LOOP; ASSERT got = 100000 AND r.id = 3, got::text; END $$"
+            END LOOP; ASSERT got = 8000 AND r.id = 3, got::text; END $$"
     );
     read_committed(&script).await;
 }
 
-/// The volatile query could not run again if a joined column failed, so it does not keep them.
+/// If a joined column fails, the query runs again. One that must not does without those columns.
 #[tokio::test]
-async fn a_later_row_is_rechecked_with_computed_columns_unless_the_query_is_volatile() {
+async fn a_volatile_query_rechecks_a_later_row_with_the_columns_that_it_joins() {
     let mut sessions = Sessions::by_default().await;
     sessions.run(ROWS).await;
-    for (volatility, expected) in [("STABLE", "20|3 30|4 41|5"), ("VOLATILE", "error 40001")] {
+    let create = "
+        a: CREATE FUNCTION taken(i int) RETURNS bool LANGUAGE plpgsql \
+            AS 'BEGIN RETURN pg_try_advisory_lock(i); END'
+        a: CREATE FUNCTION passed(i int) RETURNS bool BEGIN ATOMIC SELECT 1; SELECT taken(i); END
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on";
+    sessions.run(create).await;
+    let rows = "20|3 30|4 41|5";
+    for (condition, expected) in [
+        ("same(n) > 0", rows),
+        ("random() < 1 AND clock_timestamp() IS NOT NULL", rows),
+        ("nextval('drawn') > 0", rows),
+        ("pg_try_advisory_xact_lock(id)", rows),
+        ("passed(id)", "error 40001"),
+    ] {
         let script = format!(
             "
-            a: SET meridian.read_committed = on; ALTER FUNCTION same {volatility}
-            a: BEGIN; DECLARE k CURSOR FOR SELECT same(n), y FROM t \
+            a: BEGIN; DECLARE k CURSOR FOR SELECT CASE WHEN {condition} THEN n END, y FROM t \
                 LEFT JOIN (SELECT x AS id, x + 1 AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
             a: DELETE FROM t WHERE id = 1
-            b: SET meridian.read_committed = on
-            b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 4
+            b: BEGIN; UPDATE t SET n = 41 WHERE id = 4
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => {expected}
+            a: ROLLBACK; UPDATE t SET n = 40 WHERE id = 4"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// Rows 4 and 5 move up, while another transaction changes row 5.
+#[tokio::test]
+async fn job_queues_fill_their_limits_in_cursors_and_portals() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let mut client = connect(sessions.config()).await;
+    for (column, condition) in [
+        ("0", "pg_try_advisory_lock(id)"),
+        ("0", "pg_try_advisory_xact_lock(id)"),
+        ("random(), clock_timestamp(), nextval('drawn')", "true"),
+        ("nextval('drawn'), same(id)", "pg_try_advisory_lock(id)"),
+        ("nextval('drawn'), same(id)", "pg_try_advisory_xact_lock(id)"),
+    ] {
+        for (option, expected) in [("", "30 40 51"), ("SKIP LOCKED", "30 40 60")] {
+            for is_portal in [false, true] {
+                let query = format!(
+                    "SELECT n, {column} FROM t WHERE {condition} ORDER BY id LIMIT 4 FOR UPDATE {option}"
+                );
+                let transaction = client.transaction().await.unwrap();
+                if !is_portal {
+                    let declare = format!("DECLARE k CURSOR FOR {query}");
+                    transaction.batch_execute(&declare).await.unwrap();
+                }
+                let portal = transaction.bind(&query, &[]).await.unwrap();
+                let fetch = async |limit| {
+                    let rows = match is_portal {
+                        true => transaction.query_portal(&portal, limit).await,
+                        false => transaction.query(&format!("FETCH {limit} k"), &[]).await,
+                    };
+                    let rows = rows.unwrap_or_else(|error| panic!("{query}: {error:?}"));
+                    Vec::from_iter(rows.iter().map(|row| row.get::<_, i32>(0).to_string())).join(" ")
+                };
+                assert_eq!(fetch(1).await, "10");
+                let change = "DELETE FROM t WHERE id = 2";
+                transaction.batch_execute(change).await.unwrap();
+                sessions.run("b: BEGIN; UPDATE t SET n = 51 WHERE id = 5").await;
+                let commit = async {
+                    if option.is_empty() {
+                        let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+                        eventually(sessions.client("c"), waiting, "1").await;
+                        sessions.run("b: COMMIT; BEGIN").await;
+                    }
+                };
+                assert_eq!(tokio::join!(fetch(9), commit).0, expected, "{query}");
+                transaction.rollback().await.unwrap();
+                sessions.run("b: UPDATE t SET n = 50 WHERE id = 5; COMMIT").await;
+            }
+        }
+    }
+}
+
+/// The restart undoes what row 4 has done to a large object.
+#[tokio::test]
+async fn a_fetch_that_restarts_loses_nothing_of_a_large_object() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(ROWS).await;
+    let create = "
+        a: SELECT lo_from_bytea(7, 'abcdefgh') => 7
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on";
+    sessions.run(create).await;
+    for (column, expected) in [
+        ("lo_put(7, id, 'x')", "error 40001"),
+        ("lo_create(100 + id)", "error 40001"),
+        ("lo_open(7, 262144)", "2 3 4"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR SELECT {column} FROM t ORDER BY id LIMIT 3 FOR UPDATE
+            a: DELETE FROM t WHERE id < 3
+            b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 5
             a: FETCH ALL k => waits
             b: COMMIT
             a resumes => {expected}
@@ -599,7 +691,10 @@ async fn a_joined_column_that_fails_repeats_no_effect() {
     for (effect, check) in [
         ("pg_try_advisory_lock(id)", unlock),
         ("taken(id)", unlock),
-        ("nextval('drawn') > 0", "currval('drawn') => 3"),
+        (
+            "setval('drawn', nextval('drawn') + 1) > 0",
+            "currval('drawn') => 6",
+        ),
         (
             "set_config('my.count', current_setting('my.count') || id, false) > ''",
             "current_setting('my.count') => 123",

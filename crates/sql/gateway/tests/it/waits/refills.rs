@@ -1,7 +1,11 @@
 //! A row that its own transaction has changed does not count against the LIMIT of a query that has
 //! locked its rows first.
 
-use super::script::{Sessions, connect, read_committed};
+use std::future::poll_fn;
+
+use tokio_postgres::{AsyncMessage, NoTls};
+
+use super::script::{Sessions, connect, eventually, read_committed};
 
 const ROWS: &str = "
     a: INSERT INTO t SELECT i, 10 * i FROM generate_series(5, 200) i
@@ -170,10 +174,8 @@ async fn later_rows_move_up_in_a_portal() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(ROWS).await;
     let mut client = connect(sessions.config()).await;
-    for query in QUERIES
-        .into_iter()
-        .filter(|query| !query.contains("same") && !query.contains("looked"))
-    {
+    let writes = "SELECT logged(n) FROM t ORDER BY id LIMIT 3 FOR UPDATE";
+    for query in QUERIES.into_iter().chain([writes]) {
         let transaction = client.transaction().await.unwrap();
         let portal = transaction.bind(query, &[]).await.unwrap();
         let fetch = async |limit| {
@@ -379,47 +381,350 @@ async fn rows_beyond_the_limit_keep_their_advisory_locks_when_a_fetch_restarts()
     }
 }
 
+/// As above. The new row 5 is computed twice, as in PostgreSQL, and row 4 once.
+#[tokio::test]
+async fn a_fetch_that_restarts_leaves_the_effects_of_a_row_once() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let count = "id <> 4 OR set_config('my.four', current_setting('my.four') || '+', false) > ''";
+    let counted = "SELECT current_setting('my.four') => +";
+    let locked = "SELECT pg_advisory_unlock(4), pg_advisory_unlock(4) => t|f";
+    for (condition, check) in [
+        (count.to_owned(), counted),
+        (format!("pg_try_advisory_xact_lock(id) AND ({count})"), counted),
+        ("pg_try_advisory_lock(id)".to_owned(), locked),
+    ] {
+        let script = format!(
+            "
+            a: SET my.four = ''
+            a: BEGIN; DECLARE k CURSOR FOR SELECT n, {condition} FROM t ORDER BY id LIMIT 3 FOR UPDATE
+            a: DELETE FROM t WHERE id < 3
+            b: BEGIN; UPDATE t SET n = 51 WHERE id = 5
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => 30|t 40|t 51|t
+            a: {check}
+            a: ROLLBACK; UPDATE t SET n = 50 WHERE id = 5"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// The restart undoes the transaction's lock on 4, and not what else that row has done. PostgreSQL
+/// returns the rows.
+#[tokio::test]
+async fn a_fetch_that_restarts_fails_rather_than_repeat_a_lasting_effect() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(ROWS).await;
+    let create = "
+        a: CREATE FUNCTION taken(i int) RETURNS bool LANGUAGE plpgsql \
+            AS 'BEGIN RETURN pg_try_advisory_lock(i); END'
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on";
+    sessions.run(create).await;
+    for (effect, count) in [
+        ("pg_try_advisory_lock(-id)", "t|t|f"),
+        ("taken(-id)", "t|t|f"),
+        ("pg_advisory_unlock(-id)", "f|f|f"),
+    ] {
+        let script = format!(
+            "
+            a: SELECT pg_advisory_lock(-4)
+            a: BEGIN; DECLARE k CURSOR FOR SELECT pg_try_advisory_xact_lock(id), {effect} \
+                FROM t ORDER BY id LIMIT 3 FOR UPDATE
+            a: DELETE FROM t WHERE id < 3
+            b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 5
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => error 40001
+            a: ROLLBACK; SELECT pg_advisory_unlock(-4), pg_advisory_unlock(-4), pg_advisory_unlock(-4) => {count}"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_fetch_that_restarts_sends_the_messages_of_a_row_once() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let create = "a: CREATE FUNCTION told(i int) RETURNS bool LANGUAGE plpgsql \
+        AS $$ BEGIN RAISE NOTICE '%', i; RETURN true; END $$";
+    sessions.run(create).await;
+    let (client, mut connection) = tokio_postgres::connect(sessions.config(), NoTls).await.unwrap();
+    let (sender, mut messages) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+            match message {
+                AsyncMessage::Notice(notice) => sender.send(notice.message().to_owned()).unwrap(),
+                AsyncMessage::Notification(sent) => sender.send(sent.payload().to_owned()).unwrap(),
+                _ => {}
+            }
+        }
+    });
+    client.batch_execute("LISTEN c").await.unwrap();
+    for columns in [
+        "told(id)",
+        "told(id), pg_try_advisory_xact_lock(id)",
+        "pg_notify('c', id::text)",
+    ] {
+        let declare = format!(
+            "BEGIN; DECLARE k CURSOR FOR SELECT {columns} FROM t ORDER BY id LIMIT 3 FOR UPDATE;
+            UPDATE t SET n = n WHERE id < 3"
+        );
+        client.batch_execute(&declare).await.unwrap();
+        sessions
+            .run("b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 5")
+            .await;
+        let commit = async {
+            let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+            eventually(sessions.client("c"), waiting, "1").await;
+            sessions.run("b: COMMIT").await;
+        };
+        let fetch = client.batch_execute("FETCH ALL k; NOTIFY c, 'end'; COMMIT");
+        tokio::join!(fetch, commit).0.unwrap();
+        let mut count = 0;
+        while let Some(text) = messages.recv().await.filter(|text| text != "end") {
+            count += usize::from(text == "4");
+        }
+        assert_eq!(count, 1, "{columns}");
+    }
+}
+
 #[tokio::test]
 async fn a_loop_that_commits_spills_large_rows() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(ROWS).await;
+    if std::env::var("POSTGRES").is_err() {
+        sessions
+            .run("a: ALTER ROLE ALL SET meridian.user_memory_limit = '16MB'")
+            .await;
+        sessions.reconnect().await;
+        sessions.run("a: SHOW meridian.user_memory_limit => 16MB").await;
+    }
     sessions
-        .run("a: ALTER ROLE ALL SET meridian.user_memory_limit = '16MB'")
+        .run("a: CREATE PROCEDURE finish() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'")
         .await;
-    sessions.reconnect().await;
-    let script = "
-        a: SHOW meridian.user_memory_limit => 16MB
-        a: DO $$ DECLARE r record; got int := 0; BEGIN \
-            FOR r IN SELECT repeat(id::text, 40000) FROM t ORDER BY id FOR UPDATE LOOP got := got + 1; \
-                IF got = 1 THEN DELETE FROM t WHERE id = 2; END IF; \
-                IF got % 50 = 0 THEN COMMIT; END IF; \
-            END LOOP; ASSERT got = 199, got::text; END $$";
-    sessions.run(script).await;
+    // Row 120 changes before the first transaction ends, and row 130 afterwards. The last rows are
+    // small, because those beyond a LIMIT are computed ahead, and cannot spill.
+    for (before, limit, end, expected) in [
+        ("", "", "COMMIT", "198 200"),
+        ("", "LIMIT 150", "COMMIT", "150 152"),
+        ("", "LIMIT 150", "ROLLBACK", "150 152"),
+        ("COMMIT;", "LIMIT 150", "CALL finish()", "150 152"),
+        ("COMMIT;", "LIMIT 150", "NULL", "150 153"),
+    ] {
+        let script = format!(
+            "a: DO $$ DECLARE r record; got int := 0; BEGIN {before} \
+                FOR r IN SELECT id, CASE WHEN id < 156 THEN repeat(id::text, 40000) END \
+                    FROM t ORDER BY id {limit} FOR UPDATE LOOP \
+                    got := got + 1; \
+                    IF got = 1 THEN UPDATE t SET n = n WHERE id IN (2, 120); END IF; \
+                    IF got = 60 THEN UPDATE t SET n = n WHERE id = 130; END IF; \
+                    IF got % 50 = 0 THEN {end}; END IF; \
+                END LOOP; ASSERT got || ' ' || r.id = '{expected}', got || ' ' || r.id; END $$"
+        );
+        sessions.run(&script).await;
+    }
 }
 
+#[tokio::test]
+async fn a_loop_awaits_and_rechecks_the_rows_that_move_up() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    for (before, end) in [("", ""), ("", "COMMIT;"), ("COMMIT;", ""), ("COMMIT;", "COMMIT;")] {
+        let script = format!(
+            "
+            b: BEGIN; UPDATE t SET n = 41 WHERE id = 4
+            a: DO $$ DECLARE r record; got int[]; BEGIN {before} \
+                FOR r IN SELECT id, n FROM t ORDER BY id LIMIT 3 FOR UPDATE LOOP got := got || r.n; \
+                    UPDATE t SET n = n WHERE id = 2 AND r.id = 1; {end} \
+                END LOOP; ASSERT got = '{{10, 30, 41}}', got::text; END $$ => waits
+            b: COMMIT
+            a resumes
+            a: UPDATE t SET n = 40 WHERE id = 4"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// Keys of 7,440 characters for 8,000 rows need over 64 MiB. A longer value would count only once.
+#[tokio::test]
+async fn a_loop_fills_its_limit_however_large_its_keys_are() {
+    let columns = String::from_iter((1..32).map(|at| format!("k{at} char(240) DEFAULT '', ")));
+    let key = String::from_iter((1..32).map(|at| format!(", k{at}")));
+    let script = format!(
+        "
+        a: CREATE TABLE wide (id int, {columns} PRIMARY KEY (id{key})); INSERT INTO wide VALUES (1), (2), (3)
+        a: DO $$ DECLARE r record; got int := 0; BEGIN \
+            FOR r IN SELECT id FROM wide, generate_series(1, CASE id WHEN 1 THEN 7999 ELSE 1 END) \
+                ORDER BY id LIMIT 8000 FOR UPDATE OF wide LOOP \
+                got := got + 1; \
+                IF got = 1 THEN UPDATE wide SET k1 = k1 WHERE id = 2; COMMIT; END IF; \
+            END LOOP; ASSERT got = 8000 AND r.id = 3, got::text; END $$"
+    );
+    read_committed(&script).await;
+}
+
+/// If a joined column fails, the query runs again. One that must not does without those columns.
 #[tokio::test]
 async fn a_volatile_query_rechecks_a_later_row_with_the_columns_that_it_joins() {
-    let script = format!(
-        "{ROWS}
-        a: BEGIN; DECLARE k CURSOR FOR SELECT same(n), y FROM t \
-            LEFT JOIN (SELECT x AS id, x + 1 AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
-        a: DELETE FROM t WHERE id = 1
-        b: BEGIN; UPDATE t SET n = 41 WHERE id = 4
-        a: FETCH ALL k => waits
-        b: COMMIT
-        a resumes => 20|3 30|4 41|5"
-    );
-    read_committed(&script).await;
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(ROWS).await;
+    let create = "
+        a: CREATE FUNCTION taken(i int) RETURNS bool LANGUAGE plpgsql \
+            AS 'BEGIN RETURN pg_try_advisory_lock(i); END'
+        a: CREATE FUNCTION passed(i int) RETURNS bool BEGIN ATOMIC SELECT 1; SELECT taken(i); END
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on";
+    sessions.run(create).await;
+    let rows = "20|3 30|4 41|5";
+    for (condition, expected) in [
+        ("same(n) > 0", rows),
+        ("random() < 1 AND clock_timestamp() IS NOT NULL", rows),
+        ("nextval('drawn') > 0", rows),
+        ("pg_try_advisory_xact_lock(id)", rows),
+        ("passed(id)", "error 40001"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR SELECT CASE WHEN {condition} THEN n END, y FROM t \
+                LEFT JOIN (SELECT x AS id, x + 1 AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
+            a: DELETE FROM t WHERE id = 1
+            b: BEGIN; UPDATE t SET n = 41 WHERE id = 4
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => {expected}
+            a: ROLLBACK; UPDATE t SET n = 40 WHERE id = 4"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+/// Rows 4 and 5 move up, while another transaction changes row 5.
+#[tokio::test]
+async fn job_queues_fill_their_limits_in_cursors_and_portals() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let mut client = connect(sessions.config()).await;
+    for (column, condition) in [
+        ("0", "pg_try_advisory_lock(id)"),
+        ("0", "pg_try_advisory_xact_lock(id)"),
+        ("random(), clock_timestamp(), nextval('drawn')", "true"),
+        ("nextval('drawn'), same(id)", "pg_try_advisory_lock(id)"),
+        ("nextval('drawn'), same(id)", "pg_try_advisory_xact_lock(id)"),
+    ] {
+        for (option, expected) in [("", "30 40 51"), ("SKIP LOCKED", "30 40 60")] {
+            for is_portal in [false, true] {
+                let query = format!(
+                    "SELECT n, {column} FROM t WHERE {condition} ORDER BY id LIMIT 4 FOR UPDATE {option}"
+                );
+                let transaction = client.transaction().await.unwrap();
+                if !is_portal {
+                    let declare = format!("DECLARE k CURSOR FOR {query}");
+                    transaction.batch_execute(&declare).await.unwrap();
+                }
+                let portal = transaction.bind(&query, &[]).await.unwrap();
+                let fetch = async |limit| {
+                    let rows = match is_portal {
+                        true => transaction.query_portal(&portal, limit).await,
+                        false => transaction.query(&format!("FETCH {limit} k"), &[]).await,
+                    };
+                    let rows = rows.unwrap_or_else(|error| panic!("{query}: {error:?}"));
+                    Vec::from_iter(rows.iter().map(|row| row.get::<_, i32>(0).to_string())).join(" ")
+                };
+                assert_eq!(fetch(1).await, "10");
+                let change = "DELETE FROM t WHERE id = 2";
+                transaction.batch_execute(change).await.unwrap();
+                sessions.run("b: BEGIN; UPDATE t SET n = 51 WHERE id = 5").await;
+                let commit = async {
+                    if option.is_empty() {
+                        let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+                        eventually(sessions.client("c"), waiting, "1").await;
+                        sessions.run("b: COMMIT; BEGIN").await;
+                    }
+                };
+                assert_eq!(tokio::join!(fetch(9), commit).0, expected, "{query}");
+                transaction.rollback().await.unwrap();
+                sessions.run("b: UPDATE t SET n = 50 WHERE id = 5; COMMIT").await;
+            }
+        }
+    }
+}
+
+/// The restart undoes what row 4 has done to a large object.
+#[tokio::test]
+async fn a_fetch_that_restarts_loses_nothing_of_a_large_object() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(ROWS).await;
+    let create = "
+        a: SELECT lo_from_bytea(7, 'abcdefgh') => 7
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on";
+    sessions.run(create).await;
+    for (column, expected) in [
+        ("lo_put(7, id, 'x')", "error 40001"),
+        ("lo_create(100 + id)", "error 40001"),
+        ("lo_open(7, 262144)", "2 3 4"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR SELECT {column} FROM t ORDER BY id LIMIT 3 FOR UPDATE
+            a: DELETE FROM t WHERE id < 3
+            b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 5
+            a: FETCH ALL k => waits
+            b: COMMIT
+            a resumes => {expected}
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
 }
 
 #[tokio::test]
-async fn a_joined_column_that_fails_takes_no_advisory_lock_twice() {
-    let script = format!(
-        "{ROWS}
-        a: BEGIN; DECLARE k CURSOR FOR SELECT pg_try_advisory_lock(id), CASE WHEN id <> 2 THEN y END FROM t \
-            LEFT JOIN (SELECT x AS id, 2 / (x - 2) AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
-        a: FETCH ALL k => t|NULL t|NULL t|2
-        a: SELECT pg_advisory_unlock(1), pg_advisory_unlock(1) => t|f"
-    );
-    read_committed(&script).await;
+async fn a_joined_column_that_fails_repeats_no_effect() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(ROWS).await;
+    let create = "a: SET my.count = ''; CREATE FUNCTION taken(i int) RETURNS bool LANGUAGE plpgsql \
+        AS 'BEGIN RETURN pg_try_advisory_lock(i); END'";
+    sessions.run(create).await;
+    let unlock = "pg_advisory_unlock(1), pg_advisory_unlock(1) => t|f";
+    for (effect, check) in [
+        ("pg_try_advisory_lock(id)", unlock),
+        ("taken(id)", unlock),
+        (
+            "setval('drawn', nextval('drawn') + 1) > 0",
+            "currval('drawn') => 6",
+        ),
+        (
+            "set_config('my.count', current_setting('my.count') || id, false) > ''",
+            "current_setting('my.count') => 123",
+        ),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR SELECT {effect}, CASE WHEN id <> 2 THEN y END FROM t \
+                LEFT JOIN (SELECT x AS id, 2 / (x - 2) AS y FROM pair) s USING (id) ORDER BY id LIMIT 3 FOR UPDATE OF t
+            a: FETCH ALL k => t|NULL t|NULL t|2
+            a: SELECT {check}
+            a: ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn later_rows_move_up_under_the_limit_of_an_outer_query() {
+    read_committed(
+        "
+        a: CREATE VIEW locking AS SELECT id, n + 1 AS m FROM t ORDER BY id FOR UPDATE
+        a: BEGIN; DECLARE k CURSOR FOR SELECT m FROM locking LIMIT 2; FETCH k => 11
+        a: DELETE FROM t WHERE id = 2; FETCH ALL k => 31
+        b: SELECT id FROM t ORDER BY id FOR UPDATE SKIP LOCKED => 4
+        a: ROLLBACK; INSERT INTO t SELECT generate_series(5, 20)
+        a: DO $$ DECLARE r record; got int[]; BEGIN \
+            FOR r IN SELECT id FROM (SELECT id FROM t ORDER BY id FOR UPDATE) s LIMIT 12 LOOP \
+                got := got || r.id; DELETE FROM t WHERE id = 11; \
+            END LOOP; ASSERT got[10:] = '{10, 12, 13}', got::text; END $$",
+    )
+    .await;
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `held` | the locks at the owners of their keys, which make others wait, and may be lost |
 //! | `enforced` | what the commit writes and checks for them, so that their holders conflict anyway |
+//! | `written_in` | the settings with which a table was written, which that check may need |
 //! | `rows` | the operator for FOR UPDATE and the other locking clauses |
 //! | `demand` | how many rows it locks at a time |
 //! | `candidates` | the rows that it leaves for a cursor to lock |
@@ -37,6 +38,7 @@ mod unawaited;
 mod unlocked;
 pub(crate) mod view;
 mod writes;
+pub(crate) mod written_in;
 
 use std::collections::BTreeSet;
 

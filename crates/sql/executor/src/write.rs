@@ -19,7 +19,6 @@ use meridian_types::mutation::{Rule, is_broken};
 use self::events::Recorder;
 pub use self::events::{RecordedTables, Records};
 pub use self::index_gaps::IndexGaps;
-pub(crate) use self::refit::WrittenIn;
 pub use self::refit::{NetPass, Refit, RefitPass};
 pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};

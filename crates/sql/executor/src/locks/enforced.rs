@@ -13,7 +13,7 @@ use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
 use meridian_types::{Key, Lock, LockList, LockMode, PackedLocks};
 use parking_lot::Mutex;
 
-use crate::write::WrittenIn;
+use super::written_in::WrittenIn;
 
 /// Beyond these, row locks are packed or escalate. The commit must be able to check every other
 /// row, each with two bounds, beside the keys that it checks for other reasons.

@@ -19,10 +19,10 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use self::lost_columns::LostColumns;
 pub use self::net_changes::NetPass;
-pub(crate) use self::session_state::WrittenIn;
 use super::Writer;
 use crate::foreign_keys::{referenced_in, values};
 use crate::key_types::unpad;
+use crate::locks::written_in::WrittenIn;
 use crate::referential_actions::is_identical;
 use crate::rows::Entry;
 use crate::{Acting, CheckKind, ExecutionContext, LargeReader, PendingCheck, check_entry, pace};

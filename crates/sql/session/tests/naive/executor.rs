@@ -19,6 +19,8 @@ mod slots;
 mod unlocked;
 #[path = "../../../executor/src/access/wanted.rs"]
 mod wanted;
+#[path = "../../../executor/src/locks/written_in.rs"]
+mod written_in;
 
 // `claims` imports `super::rows::Entry`.
 use meridian_sql_executor as rows;

@@ -273,7 +273,7 @@ impl Binder<'_> {
         let range = Range {
             relation: Some(oid),
             has_system_columns: !relation.is_view(),
-            xmin: Xmin::Computed,
+            xmin: Xmin::Computed(relation.columns),
             ..Range::new(relation.name, columns)
         };
         (ids, range)

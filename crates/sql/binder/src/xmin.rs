@@ -9,6 +9,7 @@ use std::sync::Arc;
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{ColumnSet, Plan};
+use meridian_sql_ir::system::SIZE_COLUMNS;
 use meridian_sql_ir::xmin;
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -33,8 +34,8 @@ pub(crate) enum Xmin {
     Deleted(ColumnId),
     /// The statement has written the row.
     Written,
-    /// From its values, since it is a row of a system catalog.
-    Computed,
+    /// From its values, since it is a row of a system catalog with these columns.
+    Computed(&'static [(&'static str, Oid)]),
 }
 
 impl Xmin {
@@ -134,8 +135,11 @@ impl Binder<'_> {
                 self.exprs.xmins.has_written = true;
                 self.own_stamp()
             }
-            Xmin::Computed => {
-                let values = range.columns.iter().map(|column| column.value.clone());
+            Xmin::Computed(declared) => {
+                // PostgreSQL's `ANALYZE` stores a table's size in place, without a new row version.
+                let values = (range.columns.iter().zip(declared))
+                    .filter(|(_, (name, _))| !SIZE_COLUMNS.contains(name))
+                    .map(|(column, _)| column.value.clone());
                 Ok(self.unless_missing(range, Expr::call(&OF_VALUES, values.collect(), Oid::XID)))
             }
         }

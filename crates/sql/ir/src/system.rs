@@ -26,6 +26,8 @@ pub const SYS: Oid = Oid(12_999);
 pub const MERIDIAN: Oid = Oid(12_998);
 /// No schema of a user can have this name.
 pub const MERIDIAN_ALIAS: &str = "pg_meridian";
+/// The columns of `pg_class` that come from a table's statistics, and not from its definition.
+pub const SIZE_COLUMNS: [&str; 2] = ["relpages", "reltuples"];
 
 /// Computes rows that take waiting. The first argument is the executor's `ExecutionContext`.
 pub type WaitingRows =

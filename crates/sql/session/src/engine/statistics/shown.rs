@@ -8,7 +8,7 @@ use meridian_sql_ir::expr::{Env, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_ir::plan::{self, KeyTest};
-use meridian_sql_ir::system::{Scope, Wanted};
+use meridian_sql_ir::system::{SIZE_COLUMNS, Scope, Wanted};
 use meridian_sql_types::SqlResult;
 
 use super::cache::Known;
@@ -38,7 +38,7 @@ impl Shown {
             Plan::System(relation, _) if relation.name == "pg_stats" => scans_of_stats += 1,
             Plan::System(relation, ids) if relation.name == "pg_class" => {
                 let columns = relation.columns.iter().zip(ids);
-                let columns = columns.filter(|((name, _), _)| matches!(*name, "reltuples" | "relpages"));
+                let columns = columns.filter(|((name, _), _)| SIZE_COLUMNS.contains(name));
                 sizes.extend(columns.map(|(_, id)| *id));
             }
             _ => {}
@@ -57,7 +57,7 @@ impl Shown {
         // Each is mentioned once where it is defined.
         match (scans_of_stats, mentions > sizes.len()) {
             (0, false) => Self::Nothing,
-            (0, true) if sizes.len() == 2 => Self::SizesOfOneScan,
+            (0, true) if sizes.len() == SIZE_COLUMNS.len() => Self::SizesOfOneScan,
             (0, true) => Self::Sizes,
             (1, false) => Self::DistributionsOfOneScan,
             _ => Self::Distributions,

@@ -76,8 +76,10 @@ impl ClusterVersion {
     /// SQL nodes know the claims of replication slots, and the other formats of release 0.1.47,
     /// which docs/storage.md lists.
     pub const CLAIMED_SLOTS: Self = Self(23);
+    /// SQL nodes know the formats of release 0.1.52, which docs/storage.md lists.
+    pub const RESTING_LOCKS: Self = Self(24);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::CLAIMED_SLOTS;
+    pub const SUPPORTED: Self = Self::RESTING_LOCKS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -54,7 +54,7 @@ impl Machine {
     /// With a file that has to list the whole cluster.
     fn of_version_7(names: &[&str]) -> Self {
         let machine = Self::created(names);
-        machine.write(&machine.text().replace("version = 23", "version = 7"));
+        machine.write(&machine.text().replace("version = 24", "version = 7"));
         machine
     }
 
@@ -291,14 +291,14 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     status_when(&client, |nodes| nodes[1].voters == ["a"]).await;
     assert_eq!(machine.text(), older, "older programs can still read the file");
     for _ in 0..2 {
-        assert_eq!(client.raise_cluster_version().await.unwrap(), 23);
+        assert_eq!(client.raise_cluster_version().await.unwrap(), 24);
     }
-    status_when(&client, all_have(23)).await;
+    status_when(&client, all_have(24)).await;
     assert_eq!(client.get("key").await.unwrap(), None);
     drop((a, b));
     let raised = machine.text();
     assert!(
-        raised.contains("version = 23") && raised.contains(r#"voters = ["a"]"#),
+        raised.contains("version = 24") && raised.contains(r#"voters = ["a"]"#),
         "{raised}"
     );
 
@@ -307,17 +307,17 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     fs::remove_file(machine.path("a/CLUSTER_ID")).unwrap();
     machine.write(&older);
     let a = machine.serve("cluster.toml", "a");
-    status_when(&client, |nodes| nodes[0].cluster_version == 23).await;
+    status_when(&client, |nodes| nodes[0].cluster_version == 24).await;
     drop(a);
 
     // This program is the older one for the next version.
-    machine.write(&raised.replace("version = 23", "version = 999"));
+    machine.write(&raised.replace("version = 24", "version = 999"));
     let said = machine.run(&["serve", "--node", "b"]).unwrap_err();
     assert!(said.contains("use a newer program"), "{said}");
     machine.write(&raised);
     fs::write(
         machine.path("a/CLUSTER_ID"),
-        mark.replace("version 23", "version 999"),
+        mark.replace("version 24", "version 999"),
     )
     .unwrap();
     let said = machine.run(&["serve", "--node", "a"]).unwrap_err();
@@ -327,7 +327,7 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
 #[tokio::test]
 async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     let machine = Machine::created(&["a"]);
-    let older = machine.text().replace("version = 23", "version = 2");
+    let older = machine.text().replace("version = 24", "version = 2");
     machine.write(&older);
     let id = meridian::config::File::parse(&older).unwrap().cluster.id.unwrap();
     let (_, version) = include_str!("../../fixtures/2.CLUSTER_ID")
@@ -340,8 +340,8 @@ async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     first_write(&client).await;
     assert_eq!(client.cluster_status().await.unwrap().nodes[0].cluster_version, 2);
     assert_eq!(machine.text(), older);
-    assert_eq!(client.raise_cluster_version().await.unwrap(), 23);
-    assert!(machine.text().contains("version = 23"));
+    assert_eq!(client.raise_cluster_version().await.unwrap(), 24);
+    assert!(machine.text().contains("version = 24"));
 }
 
 #[tokio::test]
@@ -350,14 +350,14 @@ async fn a_new_cluster_raises_its_version_without_the_nodes_that_have_not_starte
     let _running = ["a", "b"].map(|name| machine.serve("cluster.toml", name));
     let client = machine.client("a");
     first_write(&client).await;
-    status_when(&client, |nodes| all_have(23)(&nodes[..2])).await;
+    status_when(&client, |nodes| all_have(24)(&nodes[..2])).await;
 }
 
 #[tokio::test]
 async fn new_and_embedded_clusters_raise_their_version_by_themselves() {
     let machine = Machine::created(&["a"]);
     let _a = machine.serve("cluster.toml", "a");
-    status_when(&machine.client("a"), all_have(23)).await;
+    status_when(&machine.client("a"), all_have(24)).await;
 
     let stored = include_str!("../../fixtures/2.CLUSTER");
     for text in [stored.to_owned(), stored.replace("format = 2", "format = 1")] {
@@ -365,10 +365,10 @@ async fn new_and_embedded_clusters_raise_their_version_by_themselves() {
         let path = dir.path().join("CLUSTER");
         fs::write(&path, text).unwrap();
         let cluster = Cluster::start(Options::new(dir.path())).await.unwrap();
-        status_when(&cluster.client().unwrap(), all_have(23)).await;
+        status_when(&cluster.client().unwrap(), all_have(24)).await;
         cluster.shutdown().await;
         let raised = fs::read_to_string(&path).unwrap();
-        assert!(raised.contains("format = 23"), "{raised}");
+        assert!(raised.contains("format = 24"), "{raised}");
 
         fs::write(&path, raised + "\n[[regions]]\nname = \"a\"\n").unwrap();
         let refused = Cluster::start(Options::new(dir.path())).await.err().unwrap();

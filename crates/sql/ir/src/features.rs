@@ -100,6 +100,10 @@ pub enum Feature {
     ClaimedSlots,
     /// A row that moves to another partition leaves a trace for those who wait for it.
     MovedRows,
+    /// The advisory locks of idle sessions are not renewed.
+    RestingLocks,
+    /// The users of a new cast can be found without binding all definitions.
+    TrackedCasts,
 }
 
 impl Feature {
@@ -145,6 +149,7 @@ impl Feature {
             | Self::Vectors => ClusterVersion::FURTHER_OBJECTS,
             Self::RestingLeases => ClusterVersion::RESTING_LEASES,
             Self::TemporaryVersions | Self::ClaimedSlots | Self::MovedRows => ClusterVersion::CLAIMED_SLOTS,
+            Self::RestingLocks | Self::TrackedCasts => ClusterVersion::RESTING_LOCKS,
         }
     }
 

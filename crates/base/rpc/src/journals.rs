@@ -14,6 +14,7 @@ use meridian_types::{GroupId, MemberState, NodeName, RangeMap, Role, StreamId, l
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::internal::StreamState;
 use crate::internal::journal_client::JournalClient;
 use crate::network::{Network, Transport};
 
@@ -83,6 +84,17 @@ impl JournalNodes {
             None => self.founders.iter().map(|node| &node.0).collect(),
         };
         voters == nodes.iter().collect()
+    }
+
+    /// Whether a stream is in the map's group and in no other, as far as the map and one node's log
+    /// say. Otherwise its newest entries may be on a majority of another group only.
+    pub fn is_settled(&self, map: &RangeMap, state: &StreamState) -> bool {
+        let stream = StreamId(state.stream);
+        let is_of_group = match &state.voters {
+            Some(voters) => voters.next.is_empty() && self.are_voters(map, stream, &voters.current),
+            None => map.journal.of(stream).group == GroupId::default(),
+        };
+        is_of_group && !state.voters_unknown && map.journal.of(stream).moving_to.is_none()
     }
 
     fn nearest_first<'a>(

@@ -27,7 +27,7 @@ use meridian_rpc::internal::{Comparison, ReadRequest, StateRequest, StreamHistor
 use meridian_rpc::journals::{JournalNodes, journal_client};
 use meridian_rpc::timeout::answer_within;
 use meridian_rpc::{KvError, Network, Transport, lost_commits};
-use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp};
+use meridian_types::{NodeName, Position, RangeMap, StreamId, Timestamp};
 use tokio::time::timeout;
 
 use crate::feeds::{FeedEnd, Restore};
@@ -189,7 +189,7 @@ impl JournalHistory {
                 // A disk that is being rebuilt has only a part of the log.
                 Some(state) if !state.rejoining => {
                     match compare_with_ends(state, progress).unwrap_or(EntryMatch::Different) {
-                        EntryMatch::Different if !self.is_settled(state, map) => EntryMatch::Behind,
+                        EntryMatch::Different if !self.journals.is_settled(map, state) => EntryMatch::Behind,
                         compared => compared,
                     }
                 }
@@ -225,18 +225,6 @@ impl JournalHistory {
             }
         }
         Some(())
-    }
-
-    /// Whether the stream is in the group that was asked and in no other, as far as the map and
-    /// this node's log say. Otherwise its newest entries may be on a majority of another group
-    /// only.
-    fn is_settled(&self, state: &StreamState, map: &RangeMap) -> bool {
-        let stream = StreamId(state.stream);
-        let is_of_group = match &state.voters {
-            Some(voters) => voters.next.is_empty() && self.journals.are_voters(map, stream, &voters.current),
-            None => map.journal.of(stream).group == GroupId::default(),
-        };
-        is_of_group && !state.voters_unknown && map.journal.of(stream).moving_to.is_none()
     }
 
     async fn states(&self, journal: &NodeName, applied: &Applied) -> Option<BTreeMap<StreamId, StreamState>> {

@@ -117,6 +117,8 @@ impl LockerId {
     const BYSTANDER_SCOPES: u64 = u64::from_be_bytes(*b"waits\0\0\0");
     const BULK_SCOPES: u64 = u64::from_be_bytes(*b"packs\0\0\0");
     const NUMBERS: u64 = 0xff_ffff;
+    const LASTING_SCOPES: u64 = u64::from_be_bytes(*b"own\0\0\0\0\0");
+    const LASTING_NUMBERS: u64 = 0xff_ffff_ffff;
 
     /// A *bystander* takes no lock and holds up nobody. Its request is done when the firm locks
     /// that conflicted with it on arrival have ended (R23c). It needs cluster version 13, and a new
@@ -142,6 +144,19 @@ impl LockerId {
     /// Whether it is a [bulk locker](Self::bulk).
     pub fn is_bulk(self) -> bool {
         self.scope & !Self::NUMBERS == Self::BULK_SCOPES
+    }
+
+    /// A *lasting locker* may hold its locks for days, so its renewals let the cluster rest (R23e).
+    /// Older nodes take it for an ordinary locker.
+    pub fn lasting(session: u64, number: u64) -> Self {
+        let scope = Self::LASTING_SCOPES | (number & Self::LASTING_NUMBERS);
+        Self { session, scope }
+    }
+
+    /// Its number, if it is a [lasting locker](Self::lasting).
+    pub fn lasting_number(self) -> Option<u64> {
+        let is_lasting = self.scope & !Self::LASTING_NUMBERS == Self::LASTING_SCOPES;
+        is_lasting.then_some(self.scope & Self::LASTING_NUMBERS)
     }
 }
 

@@ -292,6 +292,13 @@ impl LockTable {
         step
     }
 
+    /// R23e: whether the request only prolongs locks that a lasting locker holds.
+    pub fn only_prolongs(&self, request: &LockerRequest) -> bool {
+        request.action == LockAction::Renew
+            && request.locker.lasting_number().is_some()
+            && request.locks.iter().all(|lock| self.holds(request.locker, lock))
+    }
+
     /// Ends all locks and waits of a locker.
     pub fn release_all(&mut self, locker: LockerId) {
         self.remove_locker(locker);

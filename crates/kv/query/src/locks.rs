@@ -38,7 +38,7 @@ use meridian_rpc::locks::{CONFIRMING, UNAWAITED, join_skipped};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{LockRequest, LockResponse};
-use meridian_types::ClusterVersion;
+use meridian_types::{ClusterVersion, LockerId};
 use tokio::time::Instant;
 
 use crate::processor::Processor;
@@ -90,7 +90,9 @@ impl Processor {
         if !self.has_locks() {
             return Ok(response(Status::Unsupported));
         }
-        self.note_request();
+        if !is_lasting_renewal(request) {
+            self.note_request();
+        }
         if request.seeks_deadlock
             && is_wait(request.action())
             && let Some(cycle) = Box::pin(self.leave_deadlock(request, deadline)).await
@@ -342,6 +344,12 @@ impl Processor {
         self.ask_to_lock(step.stream, part, limits.wait, limits.deadline)
             .await
     }
+}
+
+/// R23e: such a request lets the process stay quiescent.
+fn is_lasting_renewal(request: &LockRequest) -> bool {
+    let lasting_number = || LockerId::try_from(request.locker?).ok()?.lasting_number();
+    request.action() == Action::Renew && lasting_number().is_some()
 }
 
 /// The request whose steps copy granted locks to their mirrors.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_protocol::locks::{LockAction, LockerRequest};
+use meridian_protocol::locks::LockerRequest;
 use meridian_rpc::internal::{Refused, decision};
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{ListLocksResponse, LockResponse};
@@ -32,14 +32,6 @@ pub(crate) struct LockCall {
     pub(crate) bytes: usize,
     /// It is answered then, even if it still waits.
     pub(crate) deadline: Instant,
-}
-
-impl LockWork {
-    /// Whether it takes or keeps locks. An owner without a lease may have been replaced, and its
-    /// lockers have to learn that.
-    pub(crate) fn needs_lease(&self) -> bool {
-        matches!(&self.question, LockQuestion::Apply(call) if call.request.action != LockAction::Release)
-    }
 }
 
 /// The answer DONE. `is_doubtful`: the table may have had no room to record the locks.

@@ -17,7 +17,7 @@ use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{self, ListLocksRequest, LockRequest, LockResponse, Locker};
 use meridian_rpc::write_set;
-use meridian_types::{Key, KeyRange, LOCK_LEASE, LOCK_YIELDS_AFTER};
+use meridian_types::{Key, KeyRange, LOCK_LEASE, LOCK_YIELDS_AFTER, LockerId};
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, Decider, STREAM, Txn};
@@ -298,6 +298,26 @@ async fn an_idle_range_renews_its_lease_for_a_lock() {
     assert_eq!(range.list().await, []);
     let id = range.wait(2).await;
     assert_eq!(range.status(id, SOON).await, Some(Status::Done));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_locker_needs_a_lease_only_for_a_lock_that_it_lacks() {
+    let mut range = Range::start(Config::default()).await;
+    let renewal = LockRequest {
+        locker: Some(LockerId::lasting(2, 0).into()),
+        ..request(2, Action::Renew, "other")
+    };
+    for (pause, renewals, takes_lease) in [(2 * LOCK_LEASE, 10, true), (Duration::ZERO, 40, false)] {
+        sleep(pause).await;
+        let before = range.cluster.journals[0].last();
+        for _ in 0..renewals {
+            let id = range.ask(renewal.clone()).await;
+            assert_eq!(range.status(id, SOON).await, Some(Status::Done));
+            sleep(LOCK_LEASE / 4).await;
+        }
+        assert_eq!(range.cluster.journals[0].last() != before, takes_lease);
+        assert_eq!(range.list().await, [(2, vec![])]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -79,7 +79,10 @@ impl Owner {
             return work.refuse(wrong_epoch(None));
         }
         let now = self.ctx.now();
-        let needs_lease = !matches!(&work, Work::Locks(locks) if !locks.needs_lease());
+        let needs_lease = match &work {
+            Work::Commit(..) => true,
+            Work::Locks(locks) => self.needs_lease_for(&locks.question),
+        };
         if needs_lease {
             self.note_use(now);
         }

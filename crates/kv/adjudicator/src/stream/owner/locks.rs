@@ -38,7 +38,32 @@ const PAUSE: Duration = Duration::from_millis(25);
 const LEAST_TIME_FOR_TURN: Duration = LONGEST_TURN_WAIT.saturating_mul(2);
 
 impl Owner {
-    /// A request about locks. The owner has a lease if it [needs one](LockWork::needs_lease).
+    /// Whether a request takes or keeps locks. An owner without a lease may have been replaced, and
+    /// its lockers have to learn that. A lasting one may learn it late (R23e).
+    pub(super) fn needs_lease_for(&mut self, question: &LockQuestion) -> bool {
+        match question {
+            LockQuestion::Apply(call) if call.request.action == LockAction::Release => false,
+            LockQuestion::Apply(call) => !self.keeps_without_lease(call),
+            LockQuestion::List { .. } => false,
+        }
+    }
+
+    fn keeps_without_lease(&mut self, call: &LockCall) -> bool {
+        if !call.watched.is_empty() || !self.locks.only_prolongs(&call.request) {
+            return false;
+        }
+        // The locks may have expired since the table has last learned the time.
+        self.update_locks();
+        let last = self.ctx.committed.last(self.stream);
+        let is_replaced = last.is_some_and(|last| last.epoch > self.epoch());
+        let is_kept = !is_replaced && self.locks.only_prolongs(&call.request);
+        if is_kept {
+            tracing::trace!(target: PATHS, path = "lock-kept");
+        }
+        is_kept
+    }
+
+    /// A request about locks. The owner has a lease if it [needs one](Self::needs_lease_for).
     pub(super) fn on_locks(&mut self, LockWork { question, reply }: LockWork) {
         if self.adjudication.is_sealed() {
             // The sender needs a newer map. A search for another owner would only delay it.

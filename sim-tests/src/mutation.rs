@@ -251,6 +251,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::RetakenLocks => "SQL: a statement that has given way goes on without its locks",
         Rule::OlderCatalog => "SQL: a temporary table hides the schema changes before it",
         Rule::LeaseChallenge => "SQL: the liveness lease of a dead node rests for ever",
+        Rule::LeaseProof => "SQL: a node that is cut off keeps the advisory locks that rest",
         Rule::SlotClaim => "SQL: a session takes a replication slot that another one has claimed",
         Rule::LostColumn => "SQL: a writer commits values of a column that was dropped",
         Rule::OutdatedEvents => "SQL: a writer passes a new publication without events",

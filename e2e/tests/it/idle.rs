@@ -95,6 +95,7 @@ async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
         .unwrap();
     let mut input = pooled.stdin.take().unwrap();
     writeln!(input, "LISTEN x; CREATE TEMP TABLE mine AS SELECT 7;").unwrap();
+    writeln!(input, "SELECT FROM pg_advisory_lock(7);").unwrap();
     writeln!(
         input,
         "SELECT FROM pg_create_logical_replication_slot('mine', 'pgoutput', true);"
@@ -132,6 +133,9 @@ async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
     assert_eq!(psql(&cluster.postgres("n2"), "SELECT id FROM t"), "1");
     let active = "SELECT count(*) FROM pg_replication_slots WHERE active";
     assert_eq!(psql(&cluster.postgres("main"), active), "2");
+    let rival =
+        "SELECT pg_try_advisory_lock(7), count(*) FROM pg_locks WHERE locktype = 'advisory' AND granted";
+    assert_eq!(psql(&cluster.postgres("main"), rival), "f|1");
     writeln!(input, "TABLE mine;").unwrap();
     drop(input);
     assert_eq!(pooled.wait_with_output().unwrap().stdout.trim_ascii(), b"7");

@@ -418,6 +418,9 @@ rules! {
     AdvisoryHandover = "advisory-handover",
     /// SQL: a liveness lease that rests is challenged if no node vouches for it.
     LeaseChallenge = "lease-challenge",
+    /// SQL: an advisory lock rests only while its node can prove that its lease is not challenged
+    /// (silent journal nodes count as a proof).
+    LeaseProof = "lease-proof",
     /// SQL: nobody takes a replication slot while the claim of another session holds.
     SlotClaim = "slot-claim",
     /// SQL: a statement that has left PostgreSQL's order of locks gives them up to end a cycle.

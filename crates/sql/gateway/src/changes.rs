@@ -4,12 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use futures::future::join_all;
-use futures::stream::{self, BoxStream};
+use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 use meridian_client::{Client, Error, Key, KeyRange, Timestamp, Watch, WatchEvent, WatchOptions};
 use meridian_rpc::Transport;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
-use meridian_rpc::internal::{MeasureHoldsRequest, SlotHoldRequest, StateRequest};
+use meridian_rpc::internal::{MeasureHoldsRequest, SlotHoldRequest, StateRequest, StreamState};
 use meridian_rpc::journals::{JournalNodes, journal_client};
 use meridian_rpc::network::Network;
 use meridian_rpc::timeout::answer_within;
@@ -17,12 +17,14 @@ use meridian_sql::SqlResult;
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::SlotHold;
 use meridian_sql::store::{Committed, LogHold};
-use meridian_types::NodeName;
+use meridian_types::{NodeName, RangeMap, StreamId};
 
 use crate::store::read_error;
 
 /// A journal node that is down delays `pg_replication_slots` by at most this.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The holder of an advisory lock must have time left to read its lease instead.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See [`meridian_sql::store::Store::changes`].
@@ -103,6 +105,31 @@ impl Journals {
         streams.map(|stream| stream.last_commit).max()
     }
 
+    /// See [`meridian_sql::store::Store::unwritten_since`]. The key's range is the home of such a
+    /// commit, so a majority of that range's voters has it.
+    pub(crate) async fn unwritten_since(&self, key: &[u8]) -> Option<u64> {
+        let map = self.network.map().borrow().clone();
+        let stream = map.lookup_bytes(key)?.stream;
+        let nodes = JournalNodes::new(&self.network, self.founders.clone());
+        let mut calls = FuturesUnordered::new();
+        for node in nodes.voters(&map, stream) {
+            let mut client = journal_client(&self.network, &node);
+            let request = StateRequest {
+                streams: vec![stream.0],
+                ..StateRequest::default()
+            };
+            calls.push(async move { answer_within(PROOF_TIMEOUT, &node, client.state(request)).await });
+        }
+        let mut states = Vec::new();
+        while let Some(answer) = calls.next().await {
+            states.extend(answer.and_then(|mut answer| answer.streams.pop()));
+            if let Some(bound) = commit_bound(&nodes, &map, &states) {
+                return Some(bound);
+            }
+        }
+        None
+    }
+
     /// Tells all of them. One that misses it goes by an earlier report.
     pub(crate) async fn report(&self, hold: SlotHold) {
         let report = SlotHoldRequest {
@@ -145,5 +172,66 @@ impl Journals {
             holds.min_by_key(|hold| hold.safe_bytes)
         };
         (0..request.needed_from.len()).map_while(tightest).collect()
+    }
+}
+
+/// At or above every commit that has written the keys of a stream, by the states that its voters
+/// report. `None`: too few of them rule out that the keys or the stream have moved since this map.
+fn commit_bound(nodes: &JournalNodes, map: &RangeMap, states: &[StreamState]) -> Option<u64> {
+    let majority = nodes.majority(map, StreamId(states.first()?.stream));
+    let counts = |state: &&StreamState| !state.rejoining && !state.sealed && nodes.is_settled(map, state);
+    let commits = Vec::from_iter(states.iter().filter(counts).map(|state| state.last_commit));
+    if commits.len() < majority {
+        return None;
+    }
+    // Earlier streams may have ordered the keys.
+    let floors = map.reshaping.retired.values().map(|retired| retired.floor.0);
+    commits.into_iter().chain(floors).max()
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_rpc::internal::Voters;
+    use meridian_types::{KeySet, Lsn, RangeId, RetiredStream};
+
+    use super::*;
+
+    #[test]
+    fn only_a_majority_that_still_orders_the_keys_bounds_their_commits() {
+        let founders = ["a", "b", "c"].map(NodeName::from).into();
+        let nodes = JournalNodes::seen_from("a".into(), String::new(), founders);
+        let mut map = RangeMap::single(Vec::new());
+        let at = |last_commit| StreamState {
+            stream: 1,
+            last_commit,
+            ..StreamState::default()
+        };
+        assert_eq!(commit_bound(&nodes, &map, &[at(5)]), None);
+        assert_eq!(commit_bound(&nodes, &map, &[at(7), at(5)]), Some(7));
+        let doubts: [fn(&mut StreamState); 4] = [
+            |state| state.sealed = true,
+            |state| state.rejoining = true,
+            |state| state.voters_unknown = true,
+            |state| {
+                let [current, next] =
+                    [["a", "b", "c"], ["d", "e", "f"]].map(|all| all.map(String::from).into());
+                state.voters = Some(Voters { current, next });
+            },
+        ];
+        for doubt in doubts {
+            let mut states = [at(5), at(5)];
+            doubt(&mut states[1]);
+            assert_eq!(commit_bound(&nodes, &map, &states), None, "{states:?}");
+        }
+        let retired = RetiredStream {
+            range: RangeId(9),
+            keys: KeyRange::all(),
+            set: KeySet::all(),
+            candidates: Vec::new(),
+            last: Lsn(1),
+            floor: Timestamp(8),
+        };
+        map.reshaping.retired.insert(StreamId(9), retired);
+        assert_eq!(commit_bound(&nodes, &map, &[at(0), at(0)]), Some(8));
     }
 }

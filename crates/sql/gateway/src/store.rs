@@ -95,6 +95,10 @@ impl Store for ClientStore {
         }
     }
 
+    fn unwritten_since(&self, key: Bytes) -> BoxFuture<'_, Option<u64>> {
+        async move { self.journals.as_ref()?.unwritten_since(&key).await }.boxed()
+    }
+
     fn regions(&self) -> Vec<String> {
         self.regions.as_ref().map(Regions::names).unwrap_or_default()
     }

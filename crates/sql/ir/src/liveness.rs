@@ -30,14 +30,15 @@ use meridian_sql_types::random::identifier;
 use parking_lot::Mutex;
 
 pub use self::old_records::OldRecord;
-use self::record::Lease;
 pub use self::record::{AT_REST, ClaimId, Stamp};
+use self::record::{GUARDED, Lease};
 pub use self::rest::OtherLeases;
+use self::rest::Rest;
 pub use self::runner::{JobRecord, Runner, is_vacant};
 use crate::catalog::keys;
 use crate::features::Feature;
 use crate::records::try_commit;
-use crate::store::{Attempts, Begin, KeyValue, Store, Transaction, read_range};
+use crate::store::{Attempts, Begin, KeyValue, Store, Transaction, Validation, read_range};
 
 /// How often a claim is renewed within its term.
 const RENEWALS_PER_TERM: i64 = 5;
@@ -66,6 +67,8 @@ struct State {
     is_in_doubt: bool,
     /// Whether a commit since the last read of the lease may have challenged it.
     may_be_challenged: bool,
+    /// The last snapshot in which the lease was found at rest.
+    read_at: Option<u64>,
     /// When the lease was last found to need nothing more.
     tended_at: i64,
     /// The outdated leases that the last garbage collection has seen.
@@ -80,7 +83,7 @@ struct Held {
     renewal: Renewal,
     /// After this time the lease no longer renews the claim, because its holder has stalled.
     stalls_at: i64,
-    may_rest: bool,
+    rest: Rest,
 }
 
 /// What keeps a claim alive. It stays the same when the cluster version is raised.
@@ -110,9 +113,9 @@ impl State {
         let is_due = self.is_in_doubt
             || self.stored.numbers.iter().any(has_ended)
             || leased.clone().any(|(_, held)| held.is_due(now));
-        let rests = |(_, held): (&u64, &Held)| held.may_rest && held.stalls_at == i64::MAX;
+        let times = leased.clone().map(|(_, held)| held.lease_time(now));
         is_due.then(|| Lease {
-            renewed_at: if leased.clone().all(rests) { AT_REST } else { now },
+            renewed_at: times.min().unwrap_or(AT_REST),
             numbers: leased.map(|(number, _)| *number).collect(),
         })
     }
@@ -154,7 +157,7 @@ impl Liveness {
             renewed_at: now,
             longest_silence: 0,
             stalls_at: i64::MAX,
-            may_rest: false,
+            rest: Rest::Never,
             renewal: if has_lease {
                 Renewal::Lease
             } else {
@@ -207,18 +210,23 @@ impl Liveness {
             };
             // Only a challenge changes a lease that rests, so its absence counts as a renewal.
             let rests = self.state.lock().rests_as(&lease);
-            if rests && !self.state.lock().may_be_challenged {
+            if rests && self.is_unchallenged(&lease).await {
                 self.note_lease(lease, now);
                 return Ok(());
             }
             let txn = self.store.begin(attempts.begin).await?;
             let found = Lease::load(&*txn, self.node).await?;
             if rests && found == lease {
+                self.state.lock().read_at = txn.validation().and_then(Validation::snapshot);
                 txn.rollback().await;
                 self.note_lease(lease, now);
                 return Ok(());
             }
-            if !Feature::RestingLeases.is_enabled(&*txn) {
+            let needed = match lease.renewed_at {
+                GUARDED => Feature::RestingLocks,
+                _ => Feature::RestingLeases,
+            };
+            if !needed.is_enabled(&*txn) {
                 lease.renewed_at = now;
             }
             lease.store(&*txn, self.node).await?;

@@ -519,6 +519,11 @@ pub trait Store: Send + Sync {
     fn log_holds(&self, _needed_from: Vec<u64>) -> BoxFuture<'_, Vec<LogHold>> {
         Box::pin(async { Vec::new() })
     }
+    /// At or above the timestamp of each commit before this call that concerns only this key.
+    /// Unlike a read, it wakes no range. `None`: the store cannot tell.
+    fn unwritten_since(&self, _key: Bytes) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async { None })
+    }
     /// The regions to which keys can be pinned, in order: those with an adjudicator.
     fn regions(&self) -> Vec<String> {
         Vec::new()

@@ -124,6 +124,7 @@ impl Journal {
                 .as_ref()
                 .map_or_else(Vec::new, |acked| acked.replicas.positions(&acked.highest)),
             acked_epoch: stream.acked.as_ref().map_or(0, |acked| acked.epoch.0),
+            sealed: stream.index.sealed().is_some(),
             ..StreamState::default()
         }
     }

@@ -11,6 +11,7 @@ mod log;
 mod model;
 mod observer;
 mod recycling;
+mod seal;
 mod support;
 mod tcp;
 mod trimming;

@@ -8,6 +8,9 @@
 //! is terminated when a claim has expired, a second before others may take the lock. That relies on
 //! clocks, so each commit that changes data also checks that the records are still the session's.
 //!
+//! A lock that is only held costs no writes: its claim lets a guarded lease rest, and the renewals
+//! of its lasting locker wake no range (R23e).
+//!
 //! The first attempt to write a record travels beside the request for the lock, so a free lock
 //! takes one round trip. That *early* commit must not disturb a holder:
 //!
@@ -51,8 +54,12 @@ const TERM_MICROS: i64 = 7_000_000;
 const MAX_CLAIMS: usize = 100_000;
 /// The allowance for clock skew between processes.
 const MARGIN_MICROS: i64 = 2_000_000;
-/// How often a session with locks looks at their claims.
-const WATCH_MS: u64 = 250;
+/// The longest silence of a claim that its session survives.
+const SAFE_MICROS: i64 = TERM_MICROS + MARGIN_MICROS / 2;
+/// The shortest and the longest pause before a session with locks looks at their claims again. The
+/// longest is less than what a new claim has left.
+const MIN_WATCH_MS: i64 = 250;
+const MAX_WATCH_MS: i64 = 2_000;
 /// For how long an early record waits for the grant, which normally comes first.
 const GRANT_MS: u64 = 50;
 /// How many warnings wait for the client.
@@ -196,14 +203,15 @@ impl SessionLocks {
 
     /// A further holder of locks for this session.
     pub fn new_holder(&self) -> HeldLocks {
-        self.new_at_owner().held
-    }
-
-    fn new_at_owner(&self) -> AtOwner {
         let id = LockerId {
             session: self.session,
             scope: self.next_scope.fetch_add(1, Ordering::Relaxed),
         };
+        HeldLocks::new(self.store.clone(), id, self.observer.clone())
+    }
+
+    fn new_at_owner(&self) -> AtOwner {
+        let id = LockerId::lasting(self.session, self.next_scope.fetch_add(1, Ordering::Relaxed));
         let held = HeldLocks::new(self.store.clone(), id, self.observer.clone());
         AtOwner { id, held }
     }
@@ -232,11 +240,17 @@ impl SessionLocks {
         holder
     }
 
+    /// The longest [`Claim::silence`] of its locks.
+    fn silence(&self, now: impl FnOnce() -> i64) -> i64 {
+        let now = LazyCell::new(now);
+        let silence = |held: &Held| held.claim.silence(*now);
+        let longest = self.held.read(|held| held.values().map(silence).max());
+        longest.flatten().unwrap_or_default()
+    }
+
     /// Terminates the session and fails, if the claim of one of its locks has expired.
     pub fn check_leases(&self, now: impl FnOnce() -> i64) -> SqlResult<()> {
-        let now = LazyCell::new(now);
-        let is_safe = |held: &Held| held.claim.silence(*now) <= TERM_MICROS + MARGIN_MICROS / 2;
-        if self.held.read(|held| held.values().all(is_safe)).unwrap_or(true) {
+        if self.silence(now) <= SAFE_MICROS {
             return Ok(());
         }
         let what = "terminating connection because it has lost an advisory lock";
@@ -265,7 +279,9 @@ impl SessionLocks {
             if let Err(error) = self.check_leases(&now) {
                 return error;
             }
-            self.store.sleep(WATCH_MS).await;
+            let left_ms = SAFE_MICROS.saturating_sub(self.silence(&now)) / 1_000;
+            let pause_ms = left_ms.clamp(MIN_WATCH_MS, MAX_WATCH_MS);
+            self.store.sleep(pause_ms.unsigned_abs()).await;
         }
     }
 
@@ -340,6 +356,7 @@ impl SessionLocks {
 
     /// Keeps a lock that is recorded. The snapshot `seen_from` has the work of its earlier holders.
     pub(super) fn hold(&self, named: SessionLock, granted: UnrecordedLock, claim: Claim, seen_from: u64) {
+        claim.allow_guarded_rest();
         let held = Held {
             count: 1,
             claim,

@@ -210,6 +210,7 @@ fn row(shown: &Shown<'_>, database: Option<Oid>, relation: Option<Oid>, now: i64
         oid(bits.and_then(|bits| u32::try_from(bits).ok()).map(Oid))
     };
     let pid = backend_pid(entry.locker.session);
+    let scope = entry.locker.lasting_number().unwrap_or(entry.locker.scope);
     let began = entry
         .waiting
         .as_ref()
@@ -227,7 +228,7 @@ fn row(shown: &Shown<'_>, database: Option<Oid>, relation: Option<Oid>, now: i64
         part(32),
         part(0),
         advisory.map_or(Datum::Null, |lock| Datum::Int2(1 + i16::from(lock.has_two_parts))),
-        Datum::text(format!("{pid}/{}", entry.locker.scope)),
+        Datum::text(format!("{pid}/{scope}")),
         Datum::Int4(pid),
         Datum::text(mode_name(entry.lock.mode)),
         Datum::Bool(began.is_none()),

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use meridian_client::{KeyRange, ScanOptions};
 use meridian_sql::Oid;
 use meridian_sql::catalog::{self, Catalog, keys};
-use meridian_sql::liveness::{AT_REST, Liveness, Stamp};
+use meridian_sql::liveness::{AT_REST, Claim, Liveness, Stamp};
 use meridian_sql::store::{Begin, Store};
 use meridian_sql_gateway::ClientStore;
 use meridian_types::ClusterVersion;
@@ -584,23 +584,32 @@ async fn stamps_and_large_objects_need_their_cluster_version() {
 
 #[tokio::test]
 async fn a_liveness_lease_at_rest_is_read() {
+    assert_eq!(challenged_at("resting-lease", Claim::allow_rest).await, 1_000 - 4);
+    assert_eq!(
+        challenged_at("guarded-lease", Claim::allow_guarded_rest).await,
+        1_000
+    );
+}
+
+/// The time of the lease in a fixture, after a challenge at 1,000 that finds a silence of 4.
+async fn challenged_at(fixture: &str, allow_rest: fn(&Claim)) -> i64 {
     const TERM_MICROS: i64 = 10;
     let key = keys::heartbeat(Oid(7));
-    if is_to_be_written("resting-lease") {
+    if is_to_be_written(fixture) {
         let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         let (store, time) = (Arc::new(ClientStore::new(cluster.store())), AtomicI64::new(0));
-        let clock = Arc::new(move || time.fetch_add(TERM_MICROS, Ordering::Relaxed));
+        let clock = Arc::new(move || time.fetch_add(60_000_000, Ordering::Relaxed));
         let liveness = Liveness::new(store.clone(), clock, || ());
         let txn = store.begin(Begin::default()).await.unwrap();
         txn.get(vec![key.clone()], false).await.unwrap();
         let claim = liveness.claim(&*txn, TERM_MICROS);
-        claim.allow_rest();
+        allow_rest(&claim);
         txn.put(key.clone(), claim.stamp.encode()).await.unwrap();
         txn.commit().await.unwrap();
         liveness.renew().await.unwrap();
-        write_fixture("resting-lease", &cluster, Vec::new()).await;
+        write_fixture(fixture, &cluster, Vec::new()).await;
     }
-    let (cluster, _) = load("resting-lease").await;
+    let (cluster, _) = load(fixture).await;
     let store = Arc::new(ClientStore::new(cluster.store()));
     let expiry = async || {
         let txn = store.begin(Begin::only_reading()).await.unwrap();
@@ -613,7 +622,7 @@ async fn a_liveness_lease_at_rest_is_read() {
     for node in other.others().await.unwrap().resting {
         other.challenge(node, 4).await.unwrap();
     }
-    assert_eq!(expiry().await, 1_000 - 4 + TERM_MICROS);
+    expiry().await - TERM_MICROS
 }
 
 #[tokio::test]

@@ -10,6 +10,10 @@ use crate::store::Transaction;
 
 /// The time in a lease that rests, and so the expiry of its claims.
 pub const AT_REST: i64 = i64::MAX;
+/// The time in a lease that rests while its node proves that it is not challenged.
+pub(super) const GUARDED: i64 = AT_REST - 1;
+/// The time in such a lease between the two commits of a challenge.
+pub(super) const DOUBTED: i64 = AT_REST - 2;
 
 /// Names a claim in the lease of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +62,7 @@ impl Lease {
     }
 
     pub(super) fn rests(&self) -> bool {
-        self.renewed_at == AT_REST
+        self.renewed_at >= DOUBTED
     }
 
     pub(super) fn lists(&self, number: u64) -> bool {

@@ -17,6 +17,9 @@ use parking_lot::Mutex;
 
 use super::{Engine, Engines};
 
+/// How often a node asks for a guarded lease, whose terms begin only with the challenge.
+const GUARDED_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The jobs that a node runs for one database.
 pub(super) struct DatabaseJobs {
     pub(super) garbage: Arc<Job>,
@@ -105,6 +108,9 @@ impl Engines {
         tracing::trace!(target: PATHS, path = "lease-rests");
         // The death of a node is no event.
         job.wake();
+        if others.has_guarded {
+            job.run_within(GUARDED_INTERVAL);
+        }
         let vouched = first.monitor.vouched_leases().await;
         for node in &others.resting {
             if vouched.contains(node) || is_broken(Rule::LeaseChallenge) {

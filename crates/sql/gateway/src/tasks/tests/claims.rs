@@ -2,8 +2,10 @@
 
 use meridian_client::fake::Fault;
 use meridian_client::{KeyRange, KvError, ScanOptions};
+use meridian_sql::liveness::Liveness;
 
 use super::*;
+use crate::ClientStore;
 
 const LOCK: &str = "DO $$ BEGIN PERFORM pg_advisory_lock(7); END $$";
 
@@ -166,15 +168,18 @@ async fn a_node_that_cannot_be_asked_keeps_its_claims_by_answering_challenges() 
         .await;
     let _ann = log_in(&a).await.unwrap();
     pass(100).await;
-    for _ in 0..30 {
+    for round in 0..30 {
         assert!(commits_within(&cluster, 13).await > 0);
         assert_eq!(log_in(&b).await.err().unwrap().code, "53300");
+        if round == 15 {
+            run(&mut holder, LOCK).await.unwrap();
+        }
     }
     assert!(is_true(&mut holder, "NOT EXISTS (TABLE mine)").await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_rests_neither_before_version_22_nor_with_an_advisory_lock() {
+async fn a_lease_rests_from_version_22_and_with_an_advisory_lock_from_24() {
     let cluster = FakeCluster::new();
     cluster.set_cluster_version(21);
     let [a, _b] = Node::linked(&cluster);
@@ -187,9 +192,61 @@ async fn a_lease_rests_neither_before_version_22_nor_with_an_advisory_lock() {
     cluster.set_cluster_version(22);
     assert!(rests().await);
     run(&mut holder, LOCK).await.unwrap();
+    cluster.set_cluster_version(23);
     assert!(!rests().await);
+    cluster.set_cluster_version(24);
+    assert!(rests().await);
     run(&mut holder, &LOCK.replace("_lock", "_unlock")).await.unwrap();
     assert!(rests().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_at_rest_passes_on_soon_after_its_node_has_stalled_and_its_holder_is_closed() {
+    for phase_ms in (0..4_000).step_by(500) {
+        let cluster = FakeCluster::new();
+        let [mut a, b] = Node::linked(&cluster);
+        let mut holder = a.session("meridian", LOCK).await;
+        let mut other = b.session("meridian", "").await;
+        pass(100).await;
+        assert_eq!(commits_within(&cluster, 100).await, 0);
+        assert!(
+            is_true(
+                &mut holder,
+                "EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory')"
+            )
+            .await
+        );
+        sleep(Duration::from_millis(phase_ms)).await;
+        // The node still vouches for some seconds, which is the slowest case.
+        a.running.abort_all();
+        let (stalled_at, closed) = (Instant::now(), tokio::spawn(holder.revoked()));
+        // Only the record is left to keep the lock.
+        cluster.forget_locks();
+        while is_true(&mut other, "NOT pg_try_advisory_lock(7)").await {
+            assert!(stalled_at.elapsed() < Duration::from_secs(15), "{phase_ms}");
+            sleep(Duration::from_millis(100)).await;
+            cluster.forget_locks();
+        }
+        assert!(closed.is_finished(), "{phase_ms}");
+        assert_eq!(closed.await.unwrap().code, "08006");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_terms_of_a_guarded_lease_begin_after_a_commit_of_its_challenge() {
+    let cluster = FakeCluster::new();
+    let a = Node::start(&cluster);
+    let _holder = a.session("meridian", LOCK).await;
+    pass(100).await;
+    let client = cluster.client_with(Builder::default().changes_tables());
+    let (store, counted) = (Arc::new(ClientStore::new(client)), cluster.clone());
+    // The time of this node is the number of commits.
+    let other = Liveness::new(store, Arc::new(move || counted.counters().commits as i64), || ());
+    let node = other.others().await.unwrap().resting[0];
+    let before = cluster.counters().commits;
+    other.challenge(node, 1_000).await.unwrap();
+    let lease = cluster.client().get(Key(keys::liveness_lease(node))).await;
+    assert_eq!(lease.unwrap().unwrap()[..8], (before + 1).to_be_bytes());
 }
 
 #[tokio::test(start_paused = true)]

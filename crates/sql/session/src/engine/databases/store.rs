@@ -58,6 +58,11 @@ impl Store for DatabaseStore {
         self.inner.log_holds(needed_from)
     }
 
+    fn unwritten_since(&self, key: Bytes) -> BoxFuture<'_, Option<u64>> {
+        self.inner
+            .unwritten_since(keys::outer(self.database.number, &key))
+    }
+
     fn regions(&self) -> Vec<String> {
         self.inner.regions()
     }

@@ -26,6 +26,7 @@ mod older_disks;
 mod points;
 mod processes;
 mod regions;
+mod silences;
 mod stores;
 mod timeline;
 
@@ -65,6 +66,7 @@ enum FaultKind {
     RegionCut,
     Firewall,
     SqlCrash,
+    SqlSilence,
 }
 
 impl fmt::Display for FaultKind {
@@ -197,6 +199,9 @@ impl Faults {
                 self.next.insert(kind, (at, mean));
             }
         }
+        if let Some(period) = faults.sql_silence {
+            self.next.insert(FaultKind::SqlSilence, (now + period, period));
+        }
         self.older_disks.begin(&self.shared.plan, now);
         let deaths = self
             .shared
@@ -253,7 +258,10 @@ impl Faults {
             .collect();
         for kind in kinds {
             if let Some((at, mean)) = self.next.get_mut(&kind) {
-                *at = now + spread(&mut self.rng, *mean);
+                *at = match kind {
+                    FaultKind::SqlSilence => now + *mean,
+                    _ => now + spread(&mut self.rng, *mean),
+                };
             }
             self.inject(kind, sim, cluster);
         }
@@ -277,6 +285,7 @@ impl Faults {
             FaultKind::Crash | FaultKind::SqlCrash => self.take_down(sim, cluster, kind, 1),
             FaultKind::Restart => self.take_down(sim, cluster, kind, 1),
             FaultKind::Pause => self.pause(cluster),
+            FaultKind::SqlSilence => self.silence_sql(sim, cluster),
             FaultKind::DiskFull | FaultKind::DiskError | FaultKind::DiskSlow | FaultKind::PowerCut => {
                 self.break_disk(kind, cluster);
             }

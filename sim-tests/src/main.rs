@@ -43,8 +43,8 @@ struct Args {
     /// Run one seed, in this process.
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "mutations", "regressions"])]
     seed: Option<u64>,
-    /// Run a scenario in place of the usual plans. Only `outage` and `constraints` take --seeds and
-    /// --minutes.
+    /// Run a scenario in place of the usual plans. `small`, `large` and `round-trips` take neither
+    /// --seeds nor --minutes.
     #[arg(long, conflicts_with_all = ["mutations", "regressions"])]
     scenario: Option<Scenario>,
     /// With --scenario outage: give every seed this fault.

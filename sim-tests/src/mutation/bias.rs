@@ -245,6 +245,7 @@ impl Mutation {
             }
             Self::Rule(Rule::OlderCatalog) => ("SQL clients with temporary tables, no faults", sql::posting),
             Self::Rule(Rule::LeaseChallenge) => ("idle SQL clients, nodes that crash", sql::lodging),
+            Self::Rule(Rule::LeaseProof) => ("idle leaders, SQL nodes that fall silent", sql::leading),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
                 ("SQL clients with foreign keys, lost locks", sql::losing_parents)

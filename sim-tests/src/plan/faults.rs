@@ -25,6 +25,9 @@ pub struct Faults {
     pub firewall: Option<Duration>,
     /// A SQL node crashes, besides the crashes of any node.
     pub sql_crash: Option<Duration>,
+    /// A SQL node pauses or is cut off for over ten seconds. The time between two does not vary, so
+    /// that advisory locks can begin to rest.
+    pub sql_silence: Option<Duration>,
     /// Messages between nodes are held back, then arrive all at once.
     pub hold: Option<Duration>,
     /// Messages take longer for a while.

@@ -48,12 +48,17 @@ pub enum Scenario {
     Constraints,
     /// Idle sessions, whose liveness leases rest, on SQL nodes that crash.
     RestingLeases,
+    /// Idle holders of advisory locks, on SQL nodes that crash, pause or are cut off.
+    RestingLocks,
 }
 
 impl Scenario {
     /// Whether its seeds differ enough to run a series.
     pub fn has_series(self) -> bool {
-        matches!(self, Self::Outage | Self::Constraints | Self::RestingLeases)
+        matches!(
+            self,
+            Self::Outage | Self::Constraints | Self::RestingLeases | Self::RestingLocks
+        )
     }
 
     /// The paths that it exists for. The faults of a single seed may prevent them.
@@ -61,6 +66,7 @@ impl Scenario {
         match self {
             Self::Constraints => &["table-divided"],
             Self::RestingLeases => &["lease-rests", "lease-challenged"],
+            Self::RestingLocks => &["lock-kept", "lease-proven", "lease-doubted"],
             Self::Small | Self::Large | Self::Outage | Self::RoundTrips => &[],
         }
     }
@@ -73,10 +79,8 @@ impl Scenario {
             Self::Outage => return Plan::of_outage(seed, seed, None),
             Self::RoundTrips => return far_from_owners(seed),
             Self::Constraints => return Plan::biased(seed, None, Some(Plan::divide_constraints)),
-            Self::RestingLeases => {
-                let bias = Mutation::Rule(Rule::LeaseChallenge).bias();
-                return Plan::biased(seed, None, bias.map(|bias| bias.apply));
-            }
+            Self::RestingLeases => return biased_for(Rule::LeaseChallenge, seed),
+            Self::RestingLocks => return biased_for(Rule::LeaseProof, seed),
         };
         let mut plan = Plan {
             scenario: Some(self),
@@ -103,6 +107,11 @@ impl Scenario {
         });
         plan
     }
+}
+
+/// The plan in which a rule is needed, without its mutation.
+fn biased_for(rule: Rule, seed: u64) -> Plan {
+    Plan::biased(seed, None, Mutation::Rule(rule).bias().map(|bias| bias.apply))
 }
 
 fn far_from_owners(seed: u64) -> Plan {

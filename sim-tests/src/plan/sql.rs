@@ -49,6 +49,8 @@ pub struct SqlClients {
     pub has_offers: bool,
     /// Whether two further sessions watch schema changes between temporary tables.
     pub has_temporary_tables: bool,
+    /// Whether further sessions elect leaders with advisory locks.
+    pub has_leaders: bool,
 }
 
 impl SqlClients {
@@ -72,6 +74,7 @@ impl SqlClients {
             splits: TableSplits::Never,
             has_offers: false,
             has_temporary_tables: false,
+            has_leaders: false,
         }
     }
 
@@ -121,6 +124,7 @@ impl SqlClients {
             splits: TableSplits::Never,
             has_offers: false,
             has_temporary_tables: false,
+            has_leaders: false,
         }
     }
 

@@ -11,10 +11,12 @@
 //! | `handovers`, beside `session_locks` | a holder sees the work of the last one, or fails |
 //! | `receipts`, beside `session_locks` | a commit token tells the outcome of all attempts |
 //! | `lodgers`, beside each, under faults | no liveness lease rests without its holders |
+//! | `leaders`, in their own scenario | the same as `session_locks`, for locks that rest |
 //! | `posters`, beside each, in some seeds | temporary tables hide no schema change |
 
 mod databases;
 mod handovers;
+pub(super) mod leaders;
 mod lodgers;
 pub(super) mod posters;
 mod receipts;

@@ -421,6 +421,9 @@ impl Process {
             if self.plan.has_temporary_tables {
                 all.push(features::posters::run(self).boxed_local());
             }
+            if self.plan.has_leaders {
+                all.push(features::leaders::run(self).boxed_local());
+            }
             all.extend(self.plan.feature.map(|feature| feature.run(self).boxed_local()));
         }
         all

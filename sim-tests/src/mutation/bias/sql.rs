@@ -275,6 +275,40 @@ pub(super) fn lodging(plan: &mut Plan) {
     plan.think = Duration::from_millis(500);
 }
 
+/// An advisory lock rests after 20 s, and may take 15 s to pass on. The keys of SQL have a range
+/// without other commits. Odd seeds change the ranges, and in every other pair nodes share roles.
+pub(super) fn leading(plan: &mut Plan) {
+    let changes = plan.changes.take().filter(|_| plan.seed % 2 == 1);
+    let clients = SqlClients {
+        has_leaders: true,
+        ..SqlClients::waiting(&[])
+    };
+    racing(plan, clients);
+    (plan.is_quiet, plan.changes) = (false, changes);
+    if plan.seed % 4 >= 2 {
+        plan.node_counts.share_all();
+    }
+    // More faults would end most locks before they rest.
+    let mean = (!plan.seed.is_multiple_of(3)).then_some(Duration::from_secs(60));
+    plan.faults = Faults {
+        sql_silence: Some(Duration::from_secs(36)),
+        crash: mean,
+        partition: mean,
+        pause: mean,
+        sql_crash: mean,
+        max_down: 1,
+        ..Faults::default()
+    };
+    plan.chaos = Duration::from_secs(90);
+    plan.ranges = Ranges::at(std::iter::once("~".to_owned()));
+    plan.think = Duration::from_secs(1);
+    plan.adders.clear();
+    plan.clients.hosts.truncate(1);
+    for host in &mut plan.clients.hosts {
+        host.workers.truncate(1);
+    }
+}
+
 /// Statements form groups only in the seeds with several regions.
 pub(super) fn transferring(plan: &mut Plan) {
     racing(plan, SqlClients::waiting(&[Work::Transfers]));

@@ -98,6 +98,7 @@ impl Tasks {
             );
         }
         all.push(self.follow_databases().boxed());
+        all.push(self.engines.monitor().send_handovers().boxed());
         if self.has_subscriptions {
             all.push(crate::subscriptions::supervise(&self.engines, &self.scheduler).boxed());
         }

@@ -17,6 +17,7 @@
 //! | `metrics`, `figure` | the counters of the node, and their names in its status |
 //! | `contention_stats`, `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
+//! | `handovers` | hands the changes of temporary objects to all nodes |
 //! | `jobs` | `meridian.jobs` |
 //! | `leases` | asks which liveness leases have a node |
 //! | `nodes` | `meridian.sql_nodes` |
@@ -42,6 +43,7 @@ mod counts;
 pub mod database;
 pub mod figure;
 mod gather;
+pub mod handovers;
 mod jobs;
 mod leases;
 mod metrics;
@@ -78,6 +80,7 @@ use self::announcements::{Announcement, Announcements};
 use self::backends::Backends;
 use self::contention_stats::Contention;
 pub(crate) use self::gather::{Answers, ask, tell};
+use self::handovers::{Handover, Handovers};
 use self::metrics::Metrics;
 use self::peers::{MAX_ANSWER_BYTES, Peer, Peers};
 use self::statement_table::StatementTable;
@@ -148,6 +151,8 @@ pub struct Monitor {
     pub contention: Contention,
     /// What other nodes have announced.
     pub announcements: Announcements,
+    /// The changes of temporary objects on their way between nodes.
+    pub handovers: Handovers,
     /// The background jobs.
     pub jobs: Jobs,
     /// The claims of the node. They need one of its jobs, so they are set afterwards.
@@ -181,6 +186,7 @@ impl Monitor {
             metrics: Metrics::default(),
             contention: Contention::default(),
             announcements: Announcements::default(),
+            handovers: Handovers::default(),
             jobs: Jobs::default(),
             liveness: OnceLock::new(),
             keepalives: Mutex::default(),
@@ -223,6 +229,7 @@ impl Monitor {
     fn dispatch(&self, Envelope { topic, question }: Envelope) -> Result<Vec<u8>, String> {
         match topic.as_str() {
             Announcement::TOPIC => self.reply::<Announcement>(question),
+            Handover::TOPIC => self.reply::<Handover>(question),
             contention::Rows::TOPIC => self.reply::<contention::Rows>(question),
             contention::Statements::TOPIC => self.reply::<contention::Statements>(question),
             contention::Reset::TOPIC => self.reply::<contention::Reset>(question),
@@ -256,12 +263,13 @@ impl Monitor {
 
     /// Whether a question should not wait behind others. An operator must be able to terminate the
     /// sessions that flood this node with them, and to revoke their privileges. A late
-    /// answer about a lease costs two commits.
+    /// answer about a lease costs two commits, and a late handover costs reads.
     pub fn is_urgent(question: &[u8]) -> bool {
         let topics = [
             signals::Find::TOPIC,
             signals::Signal::TOPIC,
             Announcement::TOPIC,
+            Handover::TOPIC,
             leases::Vouch::TOPIC,
         ];
         let envelope = serde_json::from_slice::<Envelope>(question);

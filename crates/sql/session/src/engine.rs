@@ -22,7 +22,7 @@
 //! | `unawaited` | makes up for locks that statements have not awaited |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
-//! | `lagging` | passes the temporary objects of other sessions without reading them |
+//! | `lagging` | gets or passes the temporary objects of other sessions without reading them |
 //! | `group` | locks once for statements that have arrived together |
 //! | `conflict_queue` | queues the losers of conflicts |
 //! | `hot_rows` | locks contended rows at the statement |
@@ -134,6 +134,7 @@ use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::Store;
 use meridian_sql_jobs::Kind;
 pub use meridian_sql_monitor::Monitor;
+use meridian_sql_monitor::handovers::Backlog;
 use meridian_sql_monitor::peers::Peers;
 use meridian_sql_publisher::Subscriber;
 pub use meridian_sql_transaction::Clock;
@@ -220,6 +221,8 @@ pub struct Engine {
     catalog: Arc<Mutex<Arc<Catalog>>>,
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
+    /// The changes from other nodes that follow a version which this one does not know yet.
+    handed: Mutex<Backlog>,
     statistics: Arc<statistics::Statistics>,
     templates: plans::SharedTemplates,
     numbers: Arc<meridian_sql_ddl::Numbers>,
@@ -330,7 +333,7 @@ impl Engine {
             doubt_leases: Box::new(move || node.jobs.of_node(Kind::Challenges).run_within(Duration::ZERO)),
         });
         let jobs = jobs::DatabaseJobs::new(&monitor.jobs, &options.database);
-        Arc::new_cyclic(|this| Self {
+        let engine = Arc::new_cyclic(|this| Self {
             this: this.clone(),
             claimant,
             statistics,
@@ -350,6 +353,7 @@ impl Engine {
             budget,
             directory,
             catalog,
+            handed: Mutex::default(),
             templates: plans::SharedTemplates::default(),
             numbers: Arc::default(),
             sequences: scope.sequences.clone(),
@@ -360,7 +364,9 @@ impl Engine {
             admission: admission::Admission::default(),
             presence: presence::Presence::default(),
             releases: Releases::default(),
-        })
+        });
+        engine.monitor.handovers.add(database, engine.this.clone());
+        engine
     }
 
     /// A session for a user. `settings`: those that the client sent when it connected.
@@ -442,6 +448,8 @@ impl Engine {
             // The database may have got a connection limit.
             self.jobs.sessions.wake();
             self.newest_version.fetch_max(catalog.version, Ordering::AcqRel);
+            drop(known);
+            self.apply_handed();
         }
     }
 }

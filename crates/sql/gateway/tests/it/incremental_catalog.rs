@@ -26,7 +26,7 @@ pub(crate) fn node(cluster: &Embedded) -> EngineSession {
     engine.session("ann", &[]).unwrap()
 }
 
-async fn try_run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<String>> {
+pub(crate) async fn try_run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<String>> {
     let mut rows = Vec::new();
     let statements = Box::pin(async {
         for statement in session.parse(text)? {

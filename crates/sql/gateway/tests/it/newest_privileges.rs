@@ -71,12 +71,15 @@ async fn a_predefined_role_has_the_new_privileges_in_a_cluster_without_roles() {
 
 #[tokio::test]
 async fn a_routine_keeps_the_new_privileges_when_it_reads_the_temporary_tables_of_others() {
-    let pair = Pair::open().await;
+    let pair = Pair::silenceable().await;
     let (admin, ann) = sessions(&pair).await;
     rows(&admin, "CREATE TEMP TABLE first (a int)").await;
     rows(&ann, "TABLE t").await;
+    // The block lags only if its node misses the handover.
+    pair.silence("b", true);
     rows(&admin, "CREATE TEMP TABLE x (a int)").await;
     rows(&ann, "BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t").await;
+    pair.silence("b", false);
     rows(&admin, "REVOKE SELECT ON t FROM staff").await;
     let block =
         "DO $$ BEGIN ASSERT EXISTS (SELECT FROM pg_class WHERE relname = 'x'); PERFORM FROM t; END $$";

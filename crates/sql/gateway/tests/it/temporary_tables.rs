@@ -1,5 +1,7 @@
 //! The temporary tables of one node cost the statements of another no request, and yet each
-//! statement that can tell sees them.
+//! statement that can tell sees them. The nodes of this file get no handovers, so they lag.
+
+mod handovers;
 
 use std::sync::Arc;
 
@@ -98,7 +100,10 @@ async fn requests(cluster: &Embedded, work: impl Future<Output = SqlResult<Vec<S
 
 /// A session that has a temporary table, and one on another node.
 async fn two_nodes(cluster: &Embedded) -> (EngineSession, EngineSession) {
-    let (mut here, mut there) = (node(cluster), node(cluster));
+    with_tables(node(cluster), node(cluster)).await
+}
+
+async fn with_tables(mut here: EngineSession, mut there: EngineSession) -> (EngineSession, EngineSession) {
     let schema = "CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n >= 0)); INSERT INTO t VALUES (1, 0);
         CREATE TABLE child (id serial PRIMARY KEY, parent int REFERENCES t); CREATE VIEW v AS TABLE t";
     run(&mut here, schema).await;

@@ -157,27 +157,31 @@ impl TransactionState {
         Ok(())
     }
 
+    /// Whether other nodes may take its new version for one with other temporary objects only.
+    pub(super) async fn is_temporary_change(&self) -> SqlResult<bool> {
+        Ok(self.catalog.version == self.before.version + 1
+            && self.catalog.has_permanent_objects_of(&self.before)
+            && Feature::TemporaryVersions.is_enabled(&*self.txn)
+            && !self.changes_shared_records().await?)
+    }
+
     /// Tells other nodes what the transaction has changed. These writes belong to one attempt to
     /// commit, so a redo undoes them before it moves to another version.
-    pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
+    pub(super) async fn publish_catalog(&self, is_temporary: bool) -> SqlResult<()> {
         // Its version would be one that others have taken.
         if self.lags() {
             return Err(SqlError::internal("a schema change has missed temporary objects"));
         }
         self.store_merged_objects().await?;
         self.workspace.declare_catalog(&self.before, &self.catalog);
-        let keeps_permanent = self.catalog.has_permanent_objects_of(&self.before);
         let (version, committed) = (self.catalog.version, self.workspace.committed());
-        let record = match keeps_permanent
-            && Feature::TemporaryVersions.is_enabled(&*self.txn)
-            && !self.changes_shared_records().await?
-        {
+        let record = match is_temporary {
             true => catalog::temporary_version_record(&committed, &self.before, version).await?,
             false => catalog::version_record(version),
         };
         self.txn.put(keys::catalog_version(), record).await?;
         // At every cluster version, because that may rise before the commit.
-        if !keeps_permanent {
+        if !self.catalog.has_permanent_objects_of(&self.before) {
             self.txn.delete(keys::catalog_guard()).await?;
         }
         let versions = self.before.version..self.catalog.version;

@@ -38,6 +38,8 @@ pub(super) struct Attempt {
     pub(super) submission: Submission,
     /// It takes the locks of its schema changes only after a refusal.
     is_cautious: bool,
+    /// It changes the catalog, but only temporary objects.
+    is_temporary: bool,
     lane: Option<Lane>,
     /// The record of the roles, if the transaction has changed them.
     roles: Option<Bytes>,
@@ -168,8 +170,10 @@ impl EngineSession {
         let open = self.open.as_mut().ok_or_else(no_transaction)?;
         let began = self.contention.begin_step();
         open.savepoints.clear();
+        let mut is_temporary = false;
         if open.catalog.version != open.before.version {
             Box::pin(open.choose_catalog_version()).await?;
+            is_temporary = Box::pin(open.is_temporary_change()).await?;
         }
         if open.changes_publications() {
             Box::pin(open.lock_published_tables(&self.context)).await?;
@@ -192,7 +196,7 @@ impl EngineSession {
         });
         let lane = self
             .engine
-            .prepare_commit(open, &self.context, is_block, is_cautious)
+            .prepare_commit(open, &self.context, is_block, is_cautious, is_temporary)
             .await?;
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
@@ -202,6 +206,7 @@ impl EngineSession {
         Ok(Attempt {
             submission: Submission::default(),
             is_cautious,
+            is_temporary,
             lane,
             roles,
             began,
@@ -226,6 +231,9 @@ impl EngineSession {
         let announcement = self.open.as_ref().and_then(|open| self.announcement(open));
         // By reference, so that the future holds the state only once.
         if let Some(open) = &mut self.take_ended() {
+            if attempt.is_temporary {
+                self.engine.monitor.hand_over(&open.before, &open.catalog);
+            }
             self.contention.committed(open, &self.context, attempt.began);
             self.commit_listening(open);
             if open.changes_subscriptions {
@@ -296,6 +304,7 @@ impl Engine {
         context: &Arc<Context>,
         is_block: bool,
         is_cautious: bool,
+        is_temporary: bool,
     ) -> SqlResult<Option<Lane>> {
         if open.needs_refit() {
             Box::pin(self.refit(open, context)).await?;
@@ -313,7 +322,7 @@ impl Engine {
         }
         open.enforce_locks(is_block, context).await?;
         if open.catalog.version != open.before.version {
-            Box::pin(open.publish_catalog()).await?;
+            Box::pin(open.publish_catalog(is_temporary)).await?;
         }
         if !open.changes.is_empty() {
             Box::pin(open.check_removals(context)).await?;

@@ -1,7 +1,9 @@
 //! Spares statements the reads that would tell them of the temporary objects of other sessions.
 //!
-//! The record of the catalog's version says since when only temporary objects have changed. If the
-//! node knows a catalog from that time, a transaction takes it, and *lags* behind its snapshot.
+//! The node that commits them [hands them over](meridian_sql_monitor::handovers), so the others
+//! usually know the exact catalog. But a handover can be late or lost. So the record of the
+//! catalog's version says since when only temporary objects have changed. If the node knows a
+//! catalog from that time, a transaction takes it, and *lags* behind its snapshot.
 //!
 //! Invariant: a lagging catalog serves only work whose result no temporary object can affect.
 //! Before any other, the transaction *catches up*: it reads the exact catalog of the same snapshot.
@@ -11,8 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_monitor::handovers::{Change, Follower};
 use meridian_sql_parser::ast::Statement as Tree;
-use meridian_sql_transaction::Workspace;
+use meridian_sql_transaction::{Workspace, logged};
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -79,7 +82,30 @@ pub(super) fn needs_exact_catalog(tree: &Tree) -> bool {
     takes_snapshot(tree) && !decides_later
 }
 
+impl Follower for Engine {
+    fn receive(&self, changes: Vec<Change>) {
+        for change in changes {
+            self.handed.lock().push(change);
+        }
+        self.apply_handed();
+    }
+}
+
 impl Engine {
+    /// Moves the known catalog on by the changes from other nodes that follow it.
+    pub(super) fn apply_handed(&self) {
+        let known = self.known_catalog();
+        let changes = self.handed.lock().take_following(known.version);
+        if changes.is_empty() {
+            return;
+        }
+        let mut next = Catalog::clone(&known);
+        let applied = changes.iter().try_for_each(|change| change.apply(&mut next));
+        if logged(applied, "take over temporary objects from another node").is_some() {
+            self.learn(&Arc::new(next));
+        }
+    }
+
     /// A catalog with the permanent objects of a transaction's snapshot, and whether it lags.
     pub(super) async fn sufficient_catalog(
         &self,

@@ -6,14 +6,16 @@ mod graph;
 mod partitions;
 mod target;
 
+use std::sync::Arc;
+
 use meridian_sql_ir::catalog::routine::Support;
-use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, Trigger, UserType, View};
+use meridian_sql_ir::catalog::{Catalog, Column, Index, Object, PG_CATALOG, Table, Trigger, UserType, View};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::types::BUILT_IN;
-use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
 
 pub use self::graph::{Graph, may_name_type};
 pub use self::partitions::inherited_from;
@@ -157,17 +159,25 @@ fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     }))
 }
 
+/// An environment in which the definitions of an object bind, whichever session asks.
+fn env_of(catalog: &Arc<Catalog>, object: &Object) -> Env {
+    let context = Context {
+        database: catalog.database.name.clone(),
+        // The definitions of temporary objects bind only in their session.
+        temporary_schema: Some(object.schema()).filter(|schema| catalog.is_temporary_schema(*schema)),
+        ..catalog.database.context()
+    };
+    Env::new(Arc::new(context), catalog.clone())
+}
+
 /// The objects whose descriptors hold what an object and its parts depend on, and the extensions
 /// among those dependencies.
-pub fn needed_objects(env: &Env, object: &Object) -> Vec<Oid> {
+pub fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
     let needed = |found: Dependency| match found.referenced {
-        Target::Extension(oid) => [
-            extensions::find(&env.catalog, oid).map(|found| found.0),
-            Some(oid),
-        ],
-        target => [target.object(&env.catalog), None],
+        Target::Extension(oid) => [extensions::find(catalog, oid).map(|found| found.0), Some(oid)],
+        target => [target.object(catalog), None],
     };
-    of_object(env, object)
+    of_object(&env_of(catalog, object), object)
         .into_iter()
         .flat_map(needed)
         .flatten()

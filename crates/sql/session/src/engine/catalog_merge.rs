@@ -8,13 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{self, Catalog, Object, Renamed, Renames, Rewrite, keys};
-use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
-use meridian_sql_pg_catalog::dependencies::needed_objects;
+use meridian_sql_pg_catalog::dependencies::mentioned;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::Refusal;
-use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::locks::CHUNK;
 use super::transaction::TransactionState;
@@ -283,16 +282,4 @@ pub(super) fn with_names_of(catalog: &Catalog, other: &Catalog) -> Option<Rename
 fn rewrite_definitions(before: &Catalog, renamed: Catalog) -> Option<Catalog> {
     let rewritten = meridian_sql_ddl::follow_renames(before, renamed);
     logged(rewritten, "apply concurrent renames to stored definitions")
-}
-
-/// The objects that the stored definitions of an object name.
-pub(super) fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
-    let context = Context {
-        database: catalog.database.name.clone(),
-        // The definitions of temporary objects bind only in their session.
-        temporary_schema: Some(object.schema()).filter(|schema| catalog.is_temporary_schema(*schema)),
-        ..catalog.database.context()
-    };
-    let env = Env::new(Arc::new(context), catalog.clone());
-    needed_objects(&env, object)
 }

@@ -18,9 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::join_all;
 use meridian_sql_ir::catalog::NewPrivileges;
 use meridian_sql_monitor::announcements::Announcement;
+use meridian_sql_pg_catalog::dependencies::mentioned;
 use meridian_sql_types::SqlResult;
 
-use super::catalog_merge::{mentioned, with_names_of};
+use super::catalog_merge::with_names_of;
 use super::client::EngineSession;
 use super::transaction::TransactionState;
 use super::{Engine, Engines};

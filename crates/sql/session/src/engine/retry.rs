@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Catalog, Column, Object, Routine, keys};
+use meridian_sql_pg_catalog::dependencies::mentioned;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_transaction::{Usage, logged};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Engine;
-use super::catalog_merge::{mentioned, with_names_of};
+use super::catalog_merge::with_names_of;
 use super::client::EngineSession;
 use super::commit::Attempt;
 use super::compatible::CoarseCheck;

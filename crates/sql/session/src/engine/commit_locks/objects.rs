@@ -10,6 +10,7 @@ use meridian_sql_executor::{Waiting, lock_on, sequence_lock, table_lock};
 use meridian_sql_ir::catalog::{Catalog, ObjectLocks, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Begin;
+use meridian_sql_pg_catalog::dependencies::mentioned;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
@@ -17,7 +18,7 @@ use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
 use super::follows_table;
 use super::roles::RoleLocks;
 use crate::engine::Engine;
-use crate::engine::catalog_merge::{mentioned, merge};
+use crate::engine::catalog_merge::merge;
 use crate::engine::lock_table::lock_target;
 use crate::engine::transaction::TransactionState;
 

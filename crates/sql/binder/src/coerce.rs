@@ -41,6 +41,7 @@ impl Binder<'_> {
         if let Some((_, cast)) = catalog.cast(from.oid, to.oid) {
             return self.apply_cast(cast, expr, to, context);
         }
+        self.mention_conversion(from.oid, to.oid, context);
         if from.oid == Oid::RECORD {
             if to.oid.is_composite() {
                 return self.record_as(expr, to, context);

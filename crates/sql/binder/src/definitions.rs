@@ -22,6 +22,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use meridian_sql_functions::extensions;
+use meridian_sql_ir::catalog::conversions::Conversion;
 use meridian_sql_ir::catalog::{
     Catalog, DEFINITION_MARK, PG_CATALOG, PUBLIC, Routine, Table, View, is_legacy_definition,
 };
@@ -153,6 +154,11 @@ impl Definition<'_> {
             .dependencies
             .extend(self.mentions.keys.iter().map(|key| (*key, 0)));
         deparser.dependencies.into_iter().collect()
+    }
+
+    /// The conversions that it makes.
+    pub fn conversions(&self) -> impl Iterator<Item = Conversion> {
+        self.mentions.conversions.iter().copied()
     }
 
     /// Whether it uses the whole row of a relation as a value.

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::conversions::Conversion;
 use meridian_sql_ir::catalog::{Routine, stored_name};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind, FromItem, JoinCondition, JoinKind, Location};
+use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, Oid, Type};
 
@@ -58,6 +60,7 @@ pub(crate) struct Mentions {
     pub(crate) operators: HashMap<u32, Arc<Routine>>,
     /// What it needs without naming it: the primary keys that GROUP BY relies on, and casts.
     pub(crate) keys: BTreeSet<Oid>,
+    pub(crate) conversions: BTreeSet<Conversion>,
 }
 
 /// A string literal. As the operand of BETWEEN or IN, it can be read as several types.
@@ -510,6 +513,16 @@ impl Binder<'_> {
                 .scope
                 .ranges()
                 .for_each(|range| mentions.add_range(range, None))
+        });
+    }
+
+    /// Records that a value is converted, with or without a user's cast.
+    #[inline]
+    pub(crate) fn mention_conversion(&self, from: Oid, to: Oid, context: CastContext) {
+        self.note(|mentions| {
+            mentions
+                .conversions
+                .extend(Conversion::of(self.catalog, from, to, context))
         });
     }
 

@@ -172,8 +172,9 @@ impl Ddl<'_> {
 
     /// The ids of the columns that a stored expression names.
     pub(super) fn columns_read(&self, table: &Table, text: &str) -> Vec<u32> {
-        let all = expressions::dependencies(&self.catalog, self.context, Some(table), text, None).into_iter();
-        all.filter(|(relation, id)| *relation == table.oid && *id != 0)
+        let all = expressions::dependencies(&self.catalog, self.context, Some(table), text, None).parts;
+        all.into_iter()
+            .filter(|(relation, id)| *relation == table.oid && *id != 0)
             .map(|(_, id)| id)
             .collect()
     }
@@ -257,7 +258,9 @@ impl Ddl<'_> {
         for object in self.catalog.possible_users([old.oid]) {
             if let Some(view) = object.any_view()
                 && (is_type || view.uses.contains(&old.oid))
-                && views::dependencies(&self.before, self.context, &view).contains(&(old.oid, id))
+                && views::dependencies(&self.before, self.context, &view)
+                    .parts
+                    .contains(&(old.oid, id))
             {
                 return Err(refused("a view or rule").detail(format!(
                     "rule _RETURN on {} {} depends on column \"{name}\"",
@@ -268,7 +271,9 @@ impl Ddl<'_> {
         }
         if let Some(relation) = self.before.object(old.oid)
             && let Some(trigger) = table.triggers.iter().find(|trigger| {
-                triggers::dependencies(&self.before, self.context, relation, trigger).contains(&(old.oid, id))
+                triggers::dependencies(&self.before, self.context, relation, trigger)
+                    .parts
+                    .contains(&(old.oid, id))
             })
         {
             let what = "cannot alter type of a column used in a trigger definition";
@@ -285,7 +290,7 @@ impl Ddl<'_> {
                     secured,
                     policy,
                 );
-                if used.contains(&(old.oid, id)) {
+                if used.parts.contains(&(old.oid, id)) {
                     let what = "cannot alter type of a column used in a policy definition";
                     return Err(SqlError::no_feature(what).detail(format!(
                         "policy {} on table {} depends on column \"{name}\"",

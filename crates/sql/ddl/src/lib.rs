@@ -13,6 +13,7 @@
 mod collation;
 mod comment;
 mod composite;
+mod conversions;
 mod database;
 mod default_privileges;
 mod definitions;
@@ -100,7 +101,8 @@ pub struct Ddl<'a> {
     /// What is left of the OIDs that the statement has taken last.
     taken: Range<u32>,
     changed: BTreeSet<Oid>,
-    /// The objects whose definitions have only taken up new names. They need no lock or version.
+    /// The objects whose definitions have only taken up new names, or a new record of their
+    /// conversions. They need no lock or version.
     followers: BTreeSet<Oid>,
     /// The relations that it has looked up by their names, each with a mode that conflicts with
     /// the changes that could matter.
@@ -314,6 +316,7 @@ impl<'a> Ddl<'a> {
             return Ok(());
         }
         self.has_stored = true;
+        self.record_conversions()?;
         self.touch().await?;
         for oid in std::mem::take(&mut self.changed) {
             if self.before.object(oid).is_none()

@@ -53,6 +53,7 @@ impl Ddl<'_> {
             definition,
             acl: Acl::default(),
             comment: None,
+            conversions: None,
         })
     }
 

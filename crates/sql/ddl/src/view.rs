@@ -87,6 +87,7 @@ impl Ddl<'_> {
             triggers,
             acl,
             comment,
+            conversions: None,
         };
         self.set_view_options(&mut view, parameters)?;
         self.put(Object::View(view));

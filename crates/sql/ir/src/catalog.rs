@@ -11,6 +11,7 @@ mod column;
 mod compatibility;
 mod constraint;
 mod contents;
+pub mod conversions;
 pub mod databases;
 mod definitions;
 mod dependents;

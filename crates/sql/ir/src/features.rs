@@ -102,7 +102,7 @@ pub enum Feature {
     MovedRows,
     /// The advisory locks of idle sessions are not renewed.
     RestingLocks,
-    /// The users of a new cast can be found without binding all definitions.
+    /// Descriptors record their conversions, by which the users of a cast are found.
     TrackedCasts,
 }
 

@@ -6,8 +6,11 @@ mod graph;
 mod partitions;
 mod target;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meridian_sql_binder::definitions::Definition;
+use meridian_sql_ir::catalog::conversions::Conversion;
 use meridian_sql_ir::catalog::routine::Support;
 use meridian_sql_ir::catalog::{Catalog, Column, Index, Object, PG_CATALOG, Table, Trigger, UserType, View};
 use meridian_sql_ir::expr::Env;
@@ -68,6 +71,27 @@ pub struct Dependency {
     pub referenced: Target,
     /// How DROP treats the dependent.
     pub kind: Kind,
+}
+
+/// What some definitions use.
+#[derive(Default)]
+pub struct Used {
+    /// The objects, each with the id of a column or 0.
+    pub parts: Vec<(Oid, u32)>,
+    conversions: BTreeSet<Conversion>,
+}
+
+impl Used {
+    /// Adds what a definition uses. `None`: it does not bind.
+    pub(crate) fn add(&mut self, definition: Option<Definition<'_>>) {
+        match definition {
+            Some(definition) => {
+                self.parts.extend(definition.dependencies());
+                self.conversions.extend(definition.conversions());
+            }
+            None => self.conversions.extend([Conversion::ANY]),
+        }
+    }
 }
 
 pub(super) type Address = (Oid, Oid, u32);
@@ -184,12 +208,22 @@ pub fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
         .collect()
 }
 
+/// The conversions that the definitions of an object make.
+pub fn conversions(catalog: &Arc<Catalog>, object: &Object) -> BTreeSet<Conversion> {
+    collect(&env_of(catalog, object), object).conversions
+}
+
 /// The dependencies of an object and its parts.
 pub(super) fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
+    collect(env, object).all
+}
+
+fn collect<'a>(env: &'a Env, object: &'a Object) -> Collector<'a> {
     let mut found = Collector {
         env,
         object,
         all: Vec::new(),
+        conversions: BTreeSet::new(),
     };
     let own = Target::Object(object.oid());
     if object.as_schema().is_none() {
@@ -220,7 +254,8 @@ pub(super) fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
         }
         Object::View(view) => found.view(view),
         Object::Routine(routine) => {
-            found.uses(own, &super::routines::dependencies(env, routine), Kind::Automatic)
+            let used = found.parts_of(super::routines::dependencies(env, routine));
+            found.uses(own, &used, Kind::Automatic);
         }
         Object::Sequence(sequence) => {
             if let Some((table, id)) = sequence.owned_by {
@@ -242,13 +277,14 @@ pub(super) fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
         Object::Type(own) => found.domain(own),
         Object::Enum(_) | Object::Collation(_) => {}
     }
-    found.all
+    found
 }
 
 struct Collector<'a> {
     env: &'a Env,
     object: &'a Object,
     all: Vec<Dependency>,
+    conversions: BTreeSet<Conversion>,
 }
 
 impl Collector<'_> {
@@ -296,14 +332,21 @@ impl Collector<'_> {
         }
     }
 
-    fn used_by(&self, text: &str, ty: Option<Type>) -> Vec<(Oid, u32)> {
-        expressions::dependencies(
-            &self.env.catalog,
-            &self.env.context,
-            self.object.as_table(),
+    /// The parts among what definitions use. It keeps their conversions.
+    fn parts_of(&mut self, used: Used) -> Vec<(Oid, u32)> {
+        self.conversions.extend(used.conversions);
+        used.parts
+    }
+
+    fn used_by(&mut self, text: &str, ty: Option<Type>) -> Vec<(Oid, u32)> {
+        let (env, table) = (self.env, self.object.as_table());
+        self.parts_of(expressions::dependencies(
+            &env.catalog,
+            &env.context,
+            table,
             text,
             ty,
-        )
+        ))
     }
 
     fn uses_type(&mut self, dependent: Target, ty: Oid) {
@@ -343,8 +386,9 @@ impl Collector<'_> {
         }
         let table = catalog.value_table(found);
         for check in &domain.checks {
-            let mut used =
+            let used =
                 expressions::dependencies(catalog, &self.env.context, table.as_ref(), &check.condition, None);
+            let mut used = self.parts_of(used);
             used.push((found.oid, 0));
             self.uses(Target::Constraint(found.oid, check.oid), &used, Kind::Automatic);
         }
@@ -367,7 +411,8 @@ impl Collector<'_> {
                     Kind::Automatic
                 },
             );
-            self.uses(default, &self.used_by(text, Some(column.ty)), Kind::Normal);
+            let used = self.used_by(text, Some(column.ty));
+            self.uses(default, &used, Kind::Normal);
         }
     }
 
@@ -402,7 +447,8 @@ impl Collector<'_> {
             }
         }
         for text in index.expressions() {
-            self.uses(own, &self.used_by(text, None), Kind::Automatic);
+            let used = self.used_by(text, None);
+            self.uses(own, &used, Kind::Automatic);
         }
     }
 
@@ -445,6 +491,7 @@ impl Collector<'_> {
             self.add(Target::Constraint(relation, trigger.oid), own, Kind::Internal);
         }
         let used = super::triggers::dependencies(&env.catalog, &env.context, self.object, trigger);
+        let used = self.parts_of(used);
         self.uses(own, &used, Kind::Normal);
     }
 
@@ -453,6 +500,7 @@ impl Collector<'_> {
             let own = Target::Policy(table.oid, policy.oid);
             self.add(own, Target::Object(table.oid), Kind::Automatic);
             let used = super::policies::dependencies(&self.env.catalog, &self.env.context, table, policy);
+            let used = self.parts_of(used);
             self.uses(own, &used, Kind::Normal);
         }
     }
@@ -472,10 +520,7 @@ impl Collector<'_> {
     fn view(&mut self, view: &View) {
         let query = Target::Query(view.oid);
         self.add(query, Target::Object(view.oid), Kind::Internal);
-        self.uses(
-            query,
-            &views::dependencies(&self.env.catalog, &self.env.context, view),
-            Kind::Internal,
-        );
+        let used = self.parts_of(views::dependencies(&self.env.catalog, &self.env.context, view));
+        self.uses(query, &used, Kind::Internal);
     }
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use meridian_sql_binder::deparse;
 use meridian_sql_ir::catalog::{Catalog, Table, definition_text};
 use meridian_sql_ir::expr::{Env, Expr};
-use meridian_sql_types::{Context, Oid, Type};
+use meridian_sql_types::{Context, Type};
 
+use super::dependencies::Used;
 use super::views::inspector;
 use super::{builtins, search_path};
 
@@ -26,17 +27,18 @@ pub(crate) fn shown(
     }
 }
 
-/// The objects that a stored expression needs, with the id of a column or 0. One that no longer
-/// binds keeps nothing from being dropped.
+/// What a stored expression needs. One that no longer binds keeps nothing from being dropped.
 pub fn dependencies(
     catalog: &Catalog,
     context: &Arc<Context>,
     table: Option<&Table>,
     text: &str,
     ty: Option<Type>,
-) -> Vec<(Oid, u32)> {
+) -> Used {
     let bound = inspector(catalog, context, &[]).expression_definition(text, table, ty);
-    bound.map_or_else(|_| Vec::new(), |(definition, _)| definition.dependencies())
+    let mut used = Used::default();
+    used.add(bound.ok().map(|(definition, _)| definition));
+    used
 }
 
 /// An expression of a plan, over columns with these names.

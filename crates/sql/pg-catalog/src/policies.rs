@@ -11,6 +11,7 @@ use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use super::declare::relation;
+use super::dependencies::Used;
 use super::views::inspector;
 use super::{keys, names, search_path};
 
@@ -102,22 +103,17 @@ pub(super) fn shown(env: &Env, table: &Table, text: &str, is_pretty: bool) -> St
     }
 }
 
-/// The objects that a policy needs, with the id of a column or 0.
-pub fn dependencies(
-    catalog: &Catalog,
-    context: &Arc<Context>,
-    table: &Table,
-    policy: &Policy,
-) -> Vec<(Oid, u32)> {
-    let bound = |text: &String| {
-        inspector(catalog, context, &[])
-            .policy_definition(text, table)
-            .ok()
-    };
-    let definitions = policy.conditions().filter_map(bound);
-    definitions
-        .flat_map(|definition| definition.dependencies())
-        .collect()
+/// What a policy needs.
+pub fn dependencies(catalog: &Catalog, context: &Arc<Context>, table: &Table, policy: &Policy) -> Used {
+    let mut used = Used::default();
+    for text in policy.conditions() {
+        used.add(
+            inspector(catalog, context, &[])
+                .policy_definition(text, table)
+                .ok(),
+        );
+    }
+    used
 }
 
 fn is_active(env: &Env, args: &[Datum]) -> SqlResult<Datum> {

@@ -6,12 +6,12 @@ use meridian_sql_ir::catalog::{Routine, definition_text};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_parser::ast::QualifiedName;
-use meridian_sql_types::Oid;
 use meridian_sql_types::settings::{self, List, ValueType};
 
+use super::dependencies::Used;
 use super::names::{self, quoted};
 use super::views::inspector;
-use super::{builtins, expressions, search_path};
+use super::{builtins, search_path};
 
 /// Whether the search path finds a routine by its name and its inputs.
 pub(super) fn is_visible(env: &Env, routine: &Routine) -> bool {
@@ -38,32 +38,26 @@ pub fn signature_text(env: &Env, routine: &Routine) -> String {
     format!("{name}({})", types.join(","))
 }
 
-/// The objects that its signature and its stored definitions need, with the id of a column or 0.
-pub(super) fn dependencies(env: &Env, routine: &Routine) -> Vec<(Oid, u32)> {
+/// What its signature and its stored definitions need.
+pub(super) fn dependencies(env: &Env, routine: &Routine) -> Used {
     let types = routine.types().filter_map(|ty| env.catalog.type_holder(ty));
-    let mut all: Vec<(Oid, u32)> = types
-        .chain(routine.supports())
-        .map(|holder| (holder, 0))
-        .collect();
+    let mut used = Used::default();
+    used.parts
+        .extend(types.chain(routine.supports()).map(|holder| (holder, 0)));
     for parameter in &routine.parameters {
         let Some(text) = &parameter.default else { continue };
         let ty = env.catalog.base_type(parameter.ty.into());
-        all.extend(expressions::dependencies(
-            &env.catalog,
-            &env.context,
-            None,
-            text,
-            (!meridian_sql_binder::is_polymorphic(ty.oid)).then_some(ty),
-        ));
+        let ty = (!meridian_sql_binder::is_polymorphic(ty.oid)).then_some(ty);
+        let bound = inspector(&env.catalog, &env.context, &[]).expression_definition(text, None, ty);
+        used.add(bound.ok().map(|(definition, _)| definition));
     }
     let inputs = Inputs::declared(routine);
     for statement in routine.standard_body.iter().flat_map(|body| &body.statements) {
-        if let Ok((definition, _)) = names::inspector(env).body_definition(routine, &inputs, statement) {
-            all.extend(definition.dependencies());
-        }
+        let bound = names::inspector(env).body_definition(routine, &inputs, statement);
+        used.add(bound.ok().map(|(definition, _)| definition));
     }
-    all.retain(|(oid, _)| *oid != routine.oid);
-    all
+    used.parts.retain(|(oid, _)| *oid != routine.oid);
+    used
 }
 
 /// RETURN or BEGIN ATOMIC.

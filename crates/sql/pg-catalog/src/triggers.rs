@@ -13,6 +13,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use crate::arguments::{is_true_at, oid_at, text_or_null};
 use crate::declare::{NO_OID, NULL, relation};
+use crate::dependencies::Used;
 use crate::information_schema::{BEYOND_SELECT, NONE, is_shown};
 use crate::views::inspector;
 use crate::{builtins, identifiers, keys, names, search_path};
@@ -180,19 +181,19 @@ fn condition(env: &Env, relation: &Object, trigger: &Trigger, is_pretty: bool) -
     ))
 }
 
-/// What UPDATE OF and WHEN need, by object and the id of a column or 0.
-pub fn dependencies(
-    catalog: &Catalog,
-    context: &Arc<Context>,
-    relation: &Object,
-    trigger: &Trigger,
-) -> Vec<(Oid, u32)> {
-    let mut used: Vec<_> = trigger.columns.iter().map(|id| (relation.oid(), *id)).collect();
+/// What UPDATE OF and WHEN need.
+pub fn dependencies(catalog: &Catalog, context: &Arc<Context>, relation: &Object, trigger: &Trigger) -> Used {
+    let mut used = Used::default();
+    used.parts
+        .extend(trigger.columns.iter().map(|id| (relation.oid(), *id)));
     if let Some(text) = &trigger.condition
         && let Some(table) = relation.written_table()
-        && let Ok(definition) = inspector(catalog, context, &[]).condition_definition(text, &table)
     {
-        used.extend(definition.dependencies());
+        used.add(
+            inspector(catalog, context, &[])
+                .condition_definition(text, &table)
+                .ok(),
+        );
     }
     used
 }

@@ -7,6 +7,7 @@ use meridian_sql_ir::catalog::{Catalog, View, definition_text};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Context, Oid};
 
+use super::dependencies::Used;
 use super::search_path;
 
 /// A binder for definitions that will not run, and so need no privileges.
@@ -63,15 +64,16 @@ fn node_token(name: &str) -> String {
     token
 }
 
-/// The relations, types and primary keys that a view needs, with the id of a column or 0.
-pub fn dependencies(catalog: &Catalog, context: &Arc<Context>, view: &View) -> Vec<(Oid, u32)> {
-    match inspector(catalog, context, &[]).view_definition(view) {
-        Ok((definition, _)) => definition.dependencies(),
-        Err(_) => view
-            .uses
-            .iter()
-            .filter(|used| **used != view.oid)
-            .map(|used| (*used, 0))
-            .collect(),
+/// The relations, types and primary keys that a view needs.
+pub fn dependencies(catalog: &Catalog, context: &Arc<Context>, view: &View) -> Used {
+    let (bound, mut used) = (
+        inspector(catalog, context, &[]).view_definition(view),
+        Used::default(),
+    );
+    if bound.is_err() {
+        let others = view.uses.iter().filter(|oid| **oid != view.oid);
+        used.parts.extend(others.map(|oid| (*oid, 0)));
     }
+    used.add(bound.ok().map(|(definition, _)| definition));
+    used
 }

@@ -78,6 +78,7 @@ fn routine(
         cost: 100.0,
         rows: if returns_set { 10_000.0 } else { 0.0 },
         settings: Vec::new(),
+        conversions: None,
     })
 }
 

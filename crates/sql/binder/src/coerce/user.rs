@@ -1,9 +1,10 @@
 //! User-defined casts.
 
+use meridian_sql_ir::catalog::conversions::needs_cast;
 use meridian_sql_ir::catalog::operators_and_casts::Cast;
 use meridian_sql_ir::catalog::routine::Support;
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_types::types::cast::{self, CastContext};
+use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
 use crate::Binder;
@@ -45,8 +46,9 @@ impl Binder<'_> {
 
     /// Records that a definition needs a user-defined cast, unless it has the same result without.
     pub(crate) fn mention_cast(&self, from: Oid, to: Oid, context: CastContext) {
+        self.mention_conversion(from, to, context);
         if let Some((routine, cast)) = self.catalog.cast(from, to)
-            && (cast.function.is_some() || cast::context(from, to).is_none_or(|needed| needed > context))
+            && (cast.function.is_some() || needs_cast(from, to, context))
         {
             self.mention_key(routine.oid);
         }

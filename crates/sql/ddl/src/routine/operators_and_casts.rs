@@ -299,29 +299,40 @@ impl Ddl<'_> {
             _ => CastContext::Explicit,
         };
         let may_redefine = function.is_some() && self.binder().cast_context(from, to).is_some();
-        let mut routine = descriptor(
-            DATABASE_OWNER,
-            &[from],
-            to,
-            Notation::Cast(Cast { function, context }),
-        );
         let oid = self.oid().await?;
-        (routine.oid, routine.schema) = (oid, PG_CATALOG);
-        self.put(Object::Routine(Arc::new(routine)));
-        // Definitions are bound again for each statement, so they would follow it.
-        let env = self.env();
-        let users = may_redefine.then(|| Graph::new(&env).dependents(Target::Object(oid)));
-        match users.unwrap_or_default().first() {
-            Some(user) => Err(SqlError::new(
-                state::DEPENDENT_OBJECTS_STILL_EXIST,
-                format!(
-                    "a {title} would change the meaning of {}",
-                    user.dependent.describe(&env)
-                ),
-            )
-            .hint("Drop that first, and create it again afterwards.")),
-            None => Ok(()),
+        let described = |is_tracked| {
+            let cast = Cast {
+                function: function.clone(),
+                context,
+                is_tracked,
+            };
+            Object::Routine(Arc::new(Routine {
+                oid,
+                schema: PG_CATALOG,
+                ..descriptor(DATABASE_OWNER, &[from], to, Notation::Cast(cast))
+            }))
+        };
+        if may_redefine {
+            // Untracked, so that the search includes the descriptors without a record.
+            self.put(described(false));
+            self.refuse_users(oid, &title)?;
         }
+        self.put(described(Feature::TrackedCasts.is_enabled(&*self.run.txn)));
+        Ok(())
+    }
+
+    /// Definitions are bound again for each statement, so they would follow a new cast.
+    fn refuse_users(&self, cast: Oid, title: &str) -> SqlResult<()> {
+        let env = self.env();
+        let users = Graph::new(&env).dependents(Target::Object(cast));
+        users.first().map_or(Ok(()), |user| {
+            let what = format!(
+                "a {title} would change the meaning of {}",
+                user.dependent.describe(&env)
+            );
+            Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
+                .hint("Drop that first, and create it again afterwards."))
+        })
     }
 
     fn cast_function(&self, signature: &ast::Signature, from: Oid, to: Oid) -> SqlResult<Support> {

@@ -125,7 +125,7 @@ impl Ddl<'_> {
         let used = default.map(|text| dependencies(&self.catalog, self.context, None, text, Some(column.ty)));
         let found = used
             .into_iter()
-            .flatten()
+            .flat_map(|used| used.parts)
             .find_map(|(oid, _)| self.catalog.sequence(oid).cloned());
         found.ok_or_else(|| {
             column_error(

@@ -1,6 +1,8 @@
 //! A catalog that follows changes equals one that is read anew, and no statement about one object
 //! visits the others.
 
+mod casts;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

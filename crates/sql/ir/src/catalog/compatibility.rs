@@ -143,6 +143,7 @@ impl Table {
         table.comment = None;
         table.part_comments.clear();
         table.options.clear();
+        table.conversions = None;
         // A writer checks the versions of the partitions that it uses.
         if let Some(key) = &mut table.partition_key {
             key.revision = 0;

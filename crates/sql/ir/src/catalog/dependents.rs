@@ -1,7 +1,8 @@
 //! Finds the few objects that may depend on another, without binding any definition.
 //!
 //! A definition reaches an object by its [name or OID](super::words). It reaches a type also
-//! through a *carrier*: a relation, routine or type that has values of it.
+//! through a *carrier*: a relation, routine or type that has values of it. A cast between
+//! built-in types has neither a name nor a carrier, so descriptors record their [`conversions`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::operators_and_casts::Notation;
 use super::owned::Owned;
 use super::terms::{Group, Term};
 use super::words::{qualified, qualifier, word, words};
-use super::{Catalog, FIRST_OID, Index, Object, PUBLIC, Table, UserType};
+use super::{Catalog, FIRST_OID, Index, Object, PUBLIC, Table, UserType, conversions};
 
 impl Catalog {
     /// These objects and at least all that directly depend on a part of one, in the order of OIDs.
@@ -40,7 +41,11 @@ impl Catalog {
                 return self.objects().collect();
             };
             searches.extend(mentions.into_iter().map(Search::of).chain(printed));
-            pending.extend(self.converted_types(carrier));
+            let converted = self.converted_types(carrier);
+            if let Some(routine) = carrier.as_routine().filter(|_| converted.is_empty()) {
+                searches.extend(conversions::users_of(routine).into_iter().map(Search::of));
+            }
+            pending.extend(converted);
             if carrier.as_schema().is_some() {
                 pending.extend(search(Term::Group(Group::SchemaValues)));
             }
@@ -111,7 +116,7 @@ impl Catalog {
     }
 
     /// Words of which a definition has one if it names this object or a part of it. `None`: it
-    /// needs no word, as for a cast between built-in types or for a system schema.
+    /// needs no word, as for a system schema.
     fn mentions(&self, object: &Object) -> Option<Vec<Term>> {
         if object.oid().0 < FIRST_OID && object.oid() != PUBLIC {
             return None;
@@ -120,7 +125,6 @@ impl Catalog {
         let mut names = match object.as_routine().and_then(|found| found.notation.as_ref()) {
             // A stored definition reaches a user's operator only as `OPERATOR(schema.symbol)`.
             Some(Notation::Operator(_)) => vec!["operator"],
-            Some(Notation::Cast(_)) if self.converted_types(object).is_empty() => return None,
             Some(Notation::Cast(_)) => Vec::new(),
             None => vec![object.name()],
         };

@@ -37,6 +37,7 @@ impl Table {
             triggers: Vec::new(),
             acl: self.acl.clone(),
             comment: None,
+            conversions: None,
         })
     }
 

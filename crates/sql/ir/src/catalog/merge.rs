@@ -44,6 +44,7 @@ pub use self::objects::is_defined_alike;
 use self::objects::{combine, may_have_stale_default};
 pub use self::records::merge_roles;
 use self::unaffected::is_unaffected;
+use super::conversions::needs_further_cast;
 use super::owned::Owned;
 use super::terms::Term;
 use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Rewrite, Table};
@@ -185,8 +186,11 @@ impl<'a> Side<'a> {
 
     /// Those of them that may need something else than before.
     fn redefined(&self) -> impl Iterator<Item = &'a Object> {
+        let differs = |old: &Object, new: &Object| {
+            !is_defined_alike(old, new) || needs_further_cast(old.conversions(), new.conversions())
+        };
         self.stored()
-            .filter(|(old, new)| old.is_none_or(|old| !is_defined_alike(old, new)))
+            .filter(move |(old, new)| old.is_none_or(|old| differs(old, new)))
             .map(|(_, new)| new)
     }
 

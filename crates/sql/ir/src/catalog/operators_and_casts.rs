@@ -48,6 +48,10 @@ pub struct Cast {
     /// The weakest context in which it is applied.
     #[serde(with = "StoredContext")]
     pub context: CastContext,
+    /// Whether it is newer than all descriptors that lack a record of their
+    /// [conversions](super::conversions), so that none of those needs it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_tracked: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -122,6 +126,7 @@ mod tests {
         for stored in [
             r#"{"operator":{"function":{"routine":16400},"commutator":"<>","negator":null,"hashes":true}}"#,
             r#"{"cast":{"function":{"built_in":"length"},"context":"assignment"}}"#,
+            r#"{"cast":{"function":null,"context":"implicit","is_tracked":true}}"#,
         ] {
             let notation: Notation = serde_json::from_str(stored).unwrap();
             assert_eq!(serde_json::to_string(&notation).unwrap(), stored);

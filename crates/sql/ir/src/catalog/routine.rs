@@ -6,6 +6,7 @@ use meridian_sql_types::Oid;
 pub use meridian_sql_types::clauses::ParameterMode as Mode;
 use serde::{Deserialize, Serialize};
 
+use super::conversions::Conversions;
 use super::operators_and_casts::Notation;
 use super::role_settings::Assignments;
 use super::stored::is_false;
@@ -74,6 +75,9 @@ pub struct Routine {
     /// The settings with which it runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settings: Assignments,
+    /// What its definitions convert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversions: Conversions,
 }
 
 /// The language of a body.
@@ -186,6 +190,7 @@ impl Routine {
             cost: 100.0,
             rows: 0.0,
             settings: Vec::new(),
+            conversions: None,
         }
     }
 

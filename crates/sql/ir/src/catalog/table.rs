@@ -4,6 +4,7 @@ use meridian_sql_types::Oid;
 use meridian_sql_types::collation::Collation;
 use serde::{Deserialize, Serialize};
 
+use super::conversions::Conversions;
 use super::partition::{PartitionKey, PartitionOf, PendingDetach};
 use super::stored::is_false;
 use super::{Check, Column, ForeignKey, Index, Materialized, RowSecurity, stored_name};
@@ -85,6 +86,9 @@ pub struct Table {
     /// Instead of that, while DETACH PARTITION … CONCURRENTLY is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_detach: Option<Box<PendingDetach>>,
+    /// What its definitions convert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversions: Conversions,
 }
 
 /// A comment on an index or a constraint of a table.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use meridian_sql_functions::extensions;
 use meridian_sql_types::Oid;
 
+use super::conversions::Conversion;
 use super::operator_classes::OperatorClass;
 use super::owned::Owned;
 use super::routine::Support;
@@ -61,6 +62,8 @@ pub(super) enum Term {
     UsesType(Oid),
     /// An extension whose types, functions or views the object may use.
     UsesExtension(String),
+    /// A conversion that a definition makes.
+    Converts(Conversion),
     /// The hash of a [word](super::words) in a definition.
     Word(u64),
     /// The hashes of the names before and after a dot in a definition.
@@ -86,6 +89,8 @@ pub(super) enum Group {
     Cascades,
     /// Enums to which the open transaction has added labels.
     UncommittedEnums,
+    /// Objects with definitions, but without a record of their conversions.
+    Unrecorded,
 }
 
 /// The entries of the index for an object.
@@ -203,7 +208,12 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
     let mut has_schema_values = types
         .iter()
         .any(|ty| ty.element().unwrap_or(*ty) == Oid::REGNAMESPACE);
-    for text in object.definitions() {
+    let definitions = object.definitions();
+    match object.conversions() {
+        Some(recorded) => terms.extend(recorded.iter().copied().map(Term::Converts)),
+        None => terms.extend((!definitions.is_empty()).then_some(Term::Group(Group::Unrecorded))),
+    }
+    for text in definitions {
         terms.extend(mentions_in(object, text));
         has_schema_values |= text.to_ascii_lowercase().contains("regnamespace");
         needed.extend(words(text).filter_map(extension_of));

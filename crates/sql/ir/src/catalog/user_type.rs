@@ -4,6 +4,7 @@ use meridian_sql_types::{Oid, Type};
 use serde::{Deserialize, Serialize};
 
 use super::Column;
+use super::conversions::Conversions;
 use super::routine::Support;
 use super::stored::{is_false, type_as_numbers};
 use crate::acl::Acl;
@@ -27,6 +28,9 @@ pub struct UserType {
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
+    /// What its definitions convert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversions: Conversions,
 }
 
 /// What the values of a type are.

@@ -4,6 +4,7 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::Column;
+use super::conversions::Conversions;
 use crate::privileges::Acl;
 
 /// A view.
@@ -39,4 +40,7 @@ pub struct View {
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
+    /// What its definitions convert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversions: Conversions,
 }

@@ -180,7 +180,7 @@ fn view_usage<'a>(env: &'a Env, scope: &Scope) -> Vec<(&'a View, Entry<'a>, Vec<
     let mut all = Vec::new();
     for view in scope.objects(&env.catalog).filter_map(|object| object.as_view()) {
         let mut used = BTreeMap::<Oid, Vec<u32>>::new();
-        for (oid, id) in views::dependencies(&env.catalog, &env.context, view) {
+        for (oid, id) in views::dependencies(&env.catalog, &env.context, view).parts {
             used.entry(oid).or_default().push(id);
         }
         for (oid, ids) in used.into_iter().filter(|(oid, _)| is_shown(env, *oid, NONE)) {

@@ -68,6 +68,7 @@ fn view(number: u32, columns: &[&str], query: &str) -> Object {
         triggers: Vec::new(),
         acl: Default::default(),
         comment: None,
+        conversions: None,
     })
 }
 

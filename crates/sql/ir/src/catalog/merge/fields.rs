@@ -27,6 +27,9 @@ pub(super) fn changed<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
 
 /// A missing field is null.
 fn merge_field(name: &str, versions: [&Value; 3]) -> Option<Value> {
+    if name == "conversions" {
+        return Some(merge_conversions(versions));
+    }
     if let Some(value) = changed(versions) {
         return Some(value.clone());
     }
@@ -45,6 +48,16 @@ fn merge_field(name: &str, versions: [&Value; 3]) -> Option<Value> {
         _ if versions.into_iter().all(Value::is_object) => merge_record(versions),
         _ => None,
     }
+}
+
+/// Those of both sides: one may have removed the last use of a conversion that the other's new
+/// definition makes too.
+fn merge_conversions([_, ours, theirs]: [&Value; 3]) -> Value {
+    if ours.is_null() && theirs.is_null() {
+        return Value::Null;
+    }
+    let lists = [ours, theirs].into_iter().filter_map(Value::as_array);
+    lists.flatten().cloned().collect()
 }
 
 fn merge_record(versions: [&Value; 3]) -> Option<Value> {

@@ -22,6 +22,7 @@ fn unlabelled(object: &Object) -> Object {
     let mut object = object.clone();
     *object.acl_mut() = Acl::default();
     object.set_comment(None);
+    object.set_conversions(None);
     for column in object.columns_mut().into_iter().flatten() {
         column.acl = Acl::default();
         column.comment = None;

@@ -96,6 +96,7 @@ fn without_parts(table: &Table) -> Table {
         next_index: 0,
         part_comments: Vec::new(),
         acl: Acl::default(),
+        conversions: None,
         ..table.clone()
     };
     for column in &mut table.columns {

@@ -94,6 +94,7 @@ fn create_view(catalog: &mut Catalog) {
         triggers: Vec::new(),
         acl: Acl::default(),
         comment: None,
+        conversions: None,
     }));
 }
 

@@ -35,13 +35,16 @@ fn is_renamed(old: &Object, new: &Object) -> bool {
         || renamed_columns(old, new).next().is_some()
 }
 
-/// Whether an extension of this schema is now in another, which renames its types. A dropped one
+/// The extensions of this schema that are now in another, which renames their types. A dropped one
 /// renames nothing: its users have gone with it.
-fn has_moved_extension(old: &Object, now: &Catalog) -> bool {
+fn moved_extensions(old: &Object, now: &Catalog) -> impl Iterator<Item = Oid> {
     let extensions = old.as_schema().into_iter().flat_map(|schema| &schema.extensions);
     extensions
-        .filter_map(|extension| now.extension(&extension.name))
-        .any(|(home, _)| home != old.oid())
+        .filter(|extension| {
+            now.extension(&extension.name)
+                .is_some_and(|(home, _)| home != old.oid())
+        })
+        .map(|extension| extension.oid)
 }
 
 fn has_other_columns(old: &Object, new: &Object) -> bool {
@@ -81,21 +84,28 @@ fn check_view(catalog: &Catalog, context: &Arc<Context>, oid: Oid, expected: &Qu
 struct Changes {
     renamed: Vec<Oid>,
     reshaped: Vec<Oid>,
+    /// The extensions that have another schema.
+    moved: Vec<Oid>,
 }
 
 impl Changes {
     fn among(changed: &BTreeSet<Oid>, before: &Catalog, after: &Catalog) -> Self {
-        let (mut renamed, mut reshaped) = (Vec::new(), Vec::new());
+        let (mut renamed, mut reshaped, mut moved) = (Vec::new(), Vec::new(), Vec::new());
         for old in changed.iter().filter_map(|oid| before.object(*oid)) {
             let new = after.object(old.oid());
-            if new.is_some_and(|new| is_renamed(old, new)) || has_moved_extension(old, after) {
+            if new.is_some_and(|new| is_renamed(old, new)) {
                 renamed.push(old.oid());
             }
+            moved.extend(moved_extensions(old, after));
             if new.is_some_and(|new| has_other_columns(old, new)) {
                 reshaped.push(old.oid());
             }
         }
-        Self { renamed, reshaped }
+        Self {
+            renamed,
+            reshaped,
+            moved,
+        }
     }
 }
 
@@ -121,7 +131,7 @@ pub fn follow_renames(before: &Catalog, renamed: Catalog) -> SqlResult<Catalog> 
 impl Ddl<'_> {
     pub(super) fn rewrite_definitions(&mut self) -> SqlResult<()> {
         let changes = Changes::among(&self.changed, &self.before, &self.catalog);
-        if changes.renamed.is_empty() && changes.reshaped.is_empty() {
+        if changes.renamed.is_empty() && changes.reshaped.is_empty() && changes.moved.is_empty() {
             return Ok(());
         }
         let mut rewriter = Rewriter {
@@ -155,16 +165,28 @@ struct Rewriter<'a> {
 }
 
 impl Rewriter<'_> {
-    fn follow(&mut self, Changes { renamed, reshaped }: &Changes) -> SqlResult<()> {
+    fn follow(&mut self, changes: &Changes) -> SqlResult<()> {
+        let Changes {
+            renamed,
+            reshaped,
+            moved,
+        } = changes;
         let before = self.before;
         let all = renamed.iter().chain(reshaped);
         let names: Vec<_> = all.filter_map(|oid| before.object(*oid)).collect();
         // A constant in any definition can have the name of an object, or the fields of a type.
-        let has_renames = !renamed.is_empty();
+        let has_renames = !renamed.is_empty() || !moved.is_empty();
         let is_type = |object: &Object| object.as_type().is_some() || before.is_used_as_type(object.oid());
         let affects_all = has_renames || names.iter().any(|object| is_type(object));
         let mut views = Vec::new();
-        let dependents = before.possible_users(names.iter().map(|named| named.oid()));
+        let mut dependents = before.possible_users(names.iter().map(|named| named.oid()));
+        dependents.extend(
+            moved
+                .iter()
+                .flat_map(|oid| before.possible_users_of_extension(*oid)),
+        );
+        dependents.sort_by_key(|object| object.oid());
+        dependents.dedup_by_key(|object| object.oid());
         for old in &dependents {
             // A cast to the row type of a table has its name.
             let affects_all = affects_all || names.iter().any(|named| may_name_type(old, named));

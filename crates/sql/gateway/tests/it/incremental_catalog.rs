@@ -234,6 +234,10 @@ const ABOUT_ONE_OBJECT: &str = "
     CREATE EXTENSION hstore
     ALTER EXTENSION hstore UPDATE
     CREATE TABLE z.tagged (id int PRIMARY KEY, tags hstore)
+    CREATE VIEW z.labels AS SELECT 'a=>1'::hstore AS tags, 'hstore'::regtype::text AS name
+    ALTER EXTENSION hstore SET SCHEMA pg_catalog
+    ALTER EXTENSION hstore SET SCHEMA z
+    TABLE z.labels
     DROP EXTENSION hstore CASCADE
     REINDEX SCHEMA z
     ALTER TABLE z.tagged OWNER TO carol

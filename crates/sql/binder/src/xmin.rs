@@ -137,8 +137,9 @@ impl Binder<'_> {
             }
             Xmin::Computed(declared) => {
                 // PostgreSQL's `ANALYZE` stores a table's size in place, without a new row version.
+                // The progress of a subscription's copy is not in its catalog at all.
                 let values = (range.columns.iter().zip(declared))
-                    .filter(|(_, (name, _))| !SIZE_COLUMNS.contains(name))
+                    .filter(|(_, (name, _))| !SIZE_COLUMNS.contains(name) && *name != "srrows")
                     .map(|(column, _)| column.value.clone());
                 Ok(self.unless_missing(range, Expr::call(&OF_VALUES, values.collect(), Oid::XID)))
             }

@@ -74,6 +74,13 @@ async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
     rows(&admin, &publisher.subscription("copy_data")).await;
     let copied = "SELECT srrelid::regclass, srsubstate, srrows FROM pg_subscription_rel ORDER BY srrelid";
     eventually(&other, copied, "t|r|2 f|r|4 p|r|2").await;
+    // Only a superuser sees `srrows`, which is no part of a row's version.
+    let versions = "SELECT xmin FROM pg_subscription_rel ORDER BY srrelid";
+    let without_rows = format!("CREATE ROLE guest; SET ROLE guest; {versions}; RESET ROLE");
+    assert_eq!(
+        answer(&other, &without_rows).await,
+        answer(&other, versions).await
+    );
     assert_eq!(answer(&other, "SELECT id FROM p ORDER BY id").await, "1 11");
     let counted = "SELECT n_tup_ins, n_tup_upd > 0 FROM pg_stat_user_tables WHERE relname = 't'";
     eventually(&admin, counted, "2|f").await;

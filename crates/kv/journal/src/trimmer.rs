@@ -114,7 +114,7 @@ impl Trimmer {
             tokio::select! {
                 biased;
                 () = stopped.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
+                () = trimmer.env.network.activity().sleep(pause) => {}
             }
             match trimmer.journal.config().writer {
                 Writer::Task => trimmer.pass_in_task().await,

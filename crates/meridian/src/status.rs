@@ -140,6 +140,11 @@ impl NodeReport {
 
     /// The node's state now.
     pub fn report(&self) -> NodeStatus {
+        self.report_roles(&[])
+    }
+
+    /// The same with only the services that have these roles, or with all if none is named.
+    fn report_roles(&self, roles: &[&str]) -> NodeStatus {
         let now = self.clock.now();
         let bound = self.clock.bound();
         let (disk_bytes, disk_free_bytes) = self.files.as_deref().and_then(disk).unwrap_or_default();
@@ -159,7 +164,7 @@ impl NodeReport {
             services: self
                 .services
                 .iter()
-                .filter(|service| !service.is_off())
+                .filter(|service| !service.is_off() && (roles.is_empty() || roles.contains(&service.role())))
                 .map(|service| self.status_of(&**service))
                 .collect(),
             address: self.address.clone(),
@@ -192,7 +197,9 @@ pub(crate) fn disk(dir: &Path) -> Option<(u64, u64)> {
 impl Node for NodeReport {
     async fn status(&self, request: Request<NodeStatusRequest>) -> Result<Response<NodeStatus>, Status> {
         let rights = Rights::of(request.extensions());
-        Ok(Response::new(shown_to(rights.user(), self.report())))
+        let named = request.metadata().get_all(meridian_router::ROLE_HEADER);
+        let roles = Vec::from_iter(named.iter().filter_map(|role| role.to_str().ok()));
+        Ok(Response::new(shown_to(rights.user(), self.report_roles(&roles))))
     }
 }
 

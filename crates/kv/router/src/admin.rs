@@ -14,14 +14,14 @@ use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::v1::{
     ChangeRangesRequest, ChangeRangesResponse, ClusterStatusRequest, ClusterStatusResponse,
     DecommissionNodeRequest, DecommissionNodeResponse, JournalGroupStatus, MemberStatus, NodeStatus,
-    NodeStatusRequest, RaiseVersionRequest, RaiseVersionResponse,
+    RaiseVersionRequest, RaiseVersionResponse,
 };
-use meridian_types::{GroupId, Member, MemberState, NodeName, RangeMap, limits, nanos};
+use meridian_types::{GroupId, Member, MemberState, NodeName, RangeMap, Role, limits, nanos};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::router::Router;
-use crate::status::SafeTransport;
+use crate::status::{SafeTransport, status_request};
 use crate::version;
 use crate::{members, ranges};
 
@@ -145,19 +145,20 @@ fn journal_groups(map: &RangeMap) -> Vec<JournalGroupStatus> {
 /// The status of every member.
 pub(crate) async fn ask_all(router: &Arc<Router>) -> Vec<NodeStatus> {
     let nodes = router.nodes().into_iter();
-    let asked: Vec<_> = nodes.map(|node| ask(router.clone(), node)).collect();
+    let asked: Vec<_> = nodes.map(|node| ask(router.clone(), node, &[])).collect();
     stream::iter(asked).buffered(CONCURRENCY).collect().await
 }
 
-/// Asks one node for its status; if it does not answer, returns the reason.
-pub(crate) async fn ask(router: Arc<Router>, node: Member) -> NodeStatus {
+/// Asks one node for its status; if it does not answer, returns the reason. `wanted`: as for
+/// [`status_request`].
+pub(crate) async fn ask(router: Arc<Router>, node: Member, wanted: &'static [Role]) -> NodeStatus {
     let member_state = node.state.name().to_owned();
     let roles: Vec<String> = node.roles.iter().map(ToString::to_string).collect();
     let timeout = Duration::from_millis(router.config.status_timeout_ms);
     let mut client = NodeClient::new(SafeTransport(router.env.network.transport(&node.name)))
         .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
     let (asked, began) = (router.env.clock.now().earliest.0, Instant::now());
-    let unreachable = match tokio::time::timeout(timeout, client.status(NodeStatusRequest {})).await {
+    let unreachable = match tokio::time::timeout(timeout, client.status(status_request(wanted))).await {
         Ok(Ok(status)) => {
             return NodeStatus {
                 address: node.address,

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use meridian_rpc::activity::Activity;
 use meridian_rpc::network::links::Fitness;
-use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::{Connection, Network, Transport};
 use meridian_types::{Members, NodeName, Role};
@@ -17,7 +16,7 @@ use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tonic::Code;
 
-use crate::status::SafeTransport;
+use crate::status::{SafeTransport, status_request};
 
 /// The role in a query processor's status, and the state that means ready.
 const ROLE: &str = "query";
@@ -60,7 +59,7 @@ impl Backend {
 
     async fn probe(&self, timeout: Duration) {
         let mut client = NodeClient::new(SafeTransport(self.transport.clone()));
-        let answer = tokio::time::timeout(timeout, client.status(NodeStatusRequest {})).await;
+        let answer = tokio::time::timeout(timeout, client.status(status_request(&[Role::Query]))).await;
         match answer {
             Ok(Ok(status)) => {
                 let services = status.into_inner().services;

@@ -65,7 +65,10 @@ async fn round(router: &Arc<Router>, map: &RangeMap, silence: &mut Since<NodeNam
     let measures = loads.is_due() && map.journal_shape().groups > 1;
     let nodes = map.members.present();
     let asked = nodes.filter(|node| node.has(Role::Journal) || (measures && node.has(Role::Adjudicator)));
-    let asked: Vec<_> = asked.map(|node| ask(router.clone(), node.clone())).collect();
+    let roles = &[Role::Journal, Role::Adjudicator];
+    let asked: Vec<_> = asked
+        .map(|node| ask(router.clone(), node.clone(), roles))
+        .collect();
     let statuses = join_all(asked).await;
     publish(router, map, &statuses);
     if measures {

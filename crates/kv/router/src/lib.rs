@@ -57,6 +57,7 @@ use tonic::service::RoutesBuilder;
 pub use config::Config;
 pub use members::RESTORED_HEADER;
 pub use placement::PlacementSettings;
+pub use status::ROLE_HEADER;
 
 use admin::AdminService;
 use proxy::Proxy;

@@ -146,7 +146,7 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
 /// The status of the members. It waits only briefly for `leaving`, which is often dead.
 async fn survey(router: &Arc<Router>, leaving: &NodeName) -> Vec<NodeStatus> {
     let nodes = router.nodes().into_iter();
-    let mut asked: FuturesUnordered<_> = nodes.map(|node| ask(router.clone(), node)).collect();
+    let mut asked: FuturesUnordered<_> = nodes.map(|node| ask(router.clone(), node, &[])).collect();
     let (mut answers, mut has_answered) = (Vec::new(), false);
     while (has_answered || asked.len() > 1)
         && let Some(status) = asked.next().await
@@ -231,7 +231,7 @@ pub(crate) async fn complete_changes(router: &Arc<Router>) -> ! {
 }
 
 async fn step(router: Arc<Router>, node: Member, is_overdue: bool) {
-    let status = ask(router.clone(), node.clone()).await;
+    let status = ask(router.clone(), node.clone(), &[]).await;
     let change = match node.state {
         MemberState::Joining if ability::is_ready(&status, &node) => MemberChange::Activate(node.name),
         MemberState::Leaving if is_overdue || !status.unreachable.is_empty() => {

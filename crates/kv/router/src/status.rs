@@ -1,4 +1,4 @@
-//! Makes statuses of other nodes safe to read.
+//! Asks for the statuses of other nodes, and makes them safe to read.
 //!
 //! tonic panics when it reads `grpc-status-details-bin` that is not valid base64. Without this
 //! check, a faulty node could crash the router, or a client behind it.
@@ -13,12 +13,28 @@ use http::{HeaderMap, Request, Response};
 use http_body::Frame;
 use http_body_util::BodyExt;
 use meridian_rpc::Transport;
+use meridian_rpc::v1::NodeStatusRequest;
+use meridian_types::Role;
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tower::Service;
 
 pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
+
+/// Limits a node's status to the services that these headers name. An older node reports all.
+pub const ROLE_HEADER: &str = "meridian-role";
+
+/// Asks for the services with these roles, or for all if none is named. Periodic surveys name what
+/// they need, because the figures of the other services cost more than the call.
+pub(crate) fn status_request(roles: &[Role]) -> tonic::Request<NodeStatusRequest> {
+    let mut request = tonic::Request::new(NodeStatusRequest {});
+    for role in roles {
+        let name = MetadataValue::from_static(role.name());
+        request.metadata_mut().append(ROLE_HEADER, name);
+    }
+    request
+}
 
 /// Removes the details of a status if they cannot be decoded.
 pub(crate) fn remove_broken_details(headers: &mut HeaderMap) {

@@ -213,6 +213,14 @@ async fn a_node_serves_reports_its_health_and_stops_cleanly() {
         ("all", 5, true)
     );
     assert_eq!(status.clock_bound, 50_000);
+    let mut request = tonic::Request::new(NodeStatusRequest {});
+    for role in ["query", "journal"] {
+        let metadata = request.metadata_mut();
+        metadata.append(meridian_router::ROLE_HEADER, role.parse().unwrap());
+    }
+    let limited = NodeClient::new(channel.clone()).status(request).await.unwrap();
+    let roles = limited.into_inner().services.into_iter().map(|it| it.role);
+    assert_eq!(Vec::from_iter(roles), ["journal", "query"]);
 
     // A caller that does not name its cluster is refused, with the reason.
     let refused = JournalClient::new(channel.clone())

@@ -44,7 +44,8 @@ pub(crate) async fn acts(router: &Arc<Router>) -> bool {
         if other.name == *router.env.network.node() {
             return true;
         }
-        if ask(router.clone(), other.clone()).await.unreachable.is_empty() {
+        let status = ask(router.clone(), other.clone(), &[Role::Router]).await;
+        if status.unreachable.is_empty() {
             return false;
         }
     }

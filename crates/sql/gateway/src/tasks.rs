@@ -9,6 +9,7 @@ use futures::future::{AbortHandle, BoxFuture, abortable, join, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use meridian_postgres::scheduler::Scheduler;
+use meridian_rpc::activity::Activity;
 use meridian_rpc::commit_observer::observe;
 use meridian_rpc::figure::FAILING_S;
 use meridian_sql::SqlResult;
@@ -49,6 +50,8 @@ pub(crate) struct Tasks {
     scheduler: Arc<Scheduler>,
     has_subscriptions: bool,
     journals: Option<Journals>,
+    /// That of the process. Without one, the node counts as active.
+    activity: Option<Activity>,
     regions: Option<Regions>,
     /// Set in a simulation, which is shorter than the usual intervals.
     cleanup_interval: Option<Duration>,
@@ -71,6 +74,7 @@ impl Tasks {
             scheduler: options.scheduler.clone(),
             has_subscriptions: options.subscriber.is_some(),
             journals: options.journals.clone(),
+            activity: options.journals.as_ref().map(|it| it.network.activity().clone()),
             regions: options.regions(),
             cleanup_interval: options.simulated.as_ref().map(|machine| machine.cleanup_interval),
         })
@@ -99,6 +103,7 @@ impl Tasks {
         }
         all.push(self.follow_databases().boxed());
         all.push(self.engines.monitor().send_handovers().boxed());
+        all.push(self.repeat_challenges().boxed());
         if self.has_subscriptions {
             all.push(crate::subscriptions::supervise(&self.engines, &self.scheduler).boxed());
         }
@@ -157,6 +162,22 @@ impl Tasks {
             }
         }
         figures.into_iter().collect()
+    }
+
+    /// Repeats the job `challenges` while a lease rests, because the death of a node is no event. A
+    /// quiescent process does so with its other periodic tasks.
+    async fn repeat_challenges(&self) {
+        let job = self.engines.jobs().of_node(Kind::Challenges);
+        let mut ends = job.ends();
+        while ends.changed().await.is_ok() {
+            let rests = |others: &OtherLeases| !others.resting.is_empty();
+            if self.leases.lock().await.0.as_ref().is_some_and(rests) {
+                if let Some(activity) = &self.activity {
+                    activity.rest().await;
+                }
+                job.wake();
+            }
+        }
     }
 
     /// Runs the jobs of each open database, and cancels those of dropped ones.

@@ -42,6 +42,7 @@ use crate::store::{Attempts, Begin, KeyValue, Store, Transaction, Validation, re
 
 /// How often a claim is renewed within its term.
 const RENEWALS_PER_TERM: i64 = 5;
+const SECOND_MICROS: i64 = 1_000_000;
 /// For how long the lease of a dead node is kept: an hour, which is longer than every term.
 const KEPT_MICROS: i64 = 3_600_000_000;
 
@@ -69,8 +70,8 @@ struct State {
     may_be_challenged: bool,
     /// The last snapshot in which the lease was found at rest.
     read_at: Option<u64>,
-    /// When the lease was last found to need nothing more.
-    tended_at: i64,
+    /// When the next renewal is due, as of the last one that has succeeded.
+    due_at: i64,
     /// The outdated leases that the last garbage collection has seen.
     outdated: Vec<KeyValue>,
 }
@@ -96,7 +97,12 @@ enum Renewal {
 
 impl Held {
     fn is_due(&self, now: i64) -> bool {
-        now.saturating_sub(self.renewed_at) >= self.term_micros / RENEWALS_PER_TERM
+        self.due_in(now) <= 0
+    }
+
+    /// A clock that was set back does not lengthen the wait.
+    fn due_in(&self, now: i64) -> i64 {
+        self.term_micros / RENEWALS_PER_TERM - now.saturating_sub(self.renewed_at).max(0)
     }
 
     fn silence(&self, now: i64) -> i64 {
@@ -120,6 +126,12 @@ impl State {
         })
     }
 
+    /// The time until a claim is due, in whole seconds, so that claims share their renewals.
+    fn pause(&self, now: i64) -> Option<i64> {
+        let first = self.held.values().map(|held| held.due_in(now)).min()?;
+        Some((first.max(1) + SECOND_MICROS - 1) / SECOND_MICROS * SECOND_MICROS)
+    }
+
     /// Whether this lease rests, and is the last that the node has written.
     fn rests_as(&self, lease: &Lease) -> bool {
         lease.rests() && !self.is_in_doubt && self.stored == *lease
@@ -136,7 +148,7 @@ impl State {
 }
 
 impl Liveness {
-    /// `wake` asks for a call of [`Self::renew`] within about a second.
+    /// `wake` asks for a call of [`Self::renew`] within about a second, when a claim begins or ends.
     pub fn new(store: Arc<dyn Store>, clock: Clock, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             store,
@@ -188,16 +200,15 @@ impl Liveness {
     }
 
     /// Renews what is due, and deletes the lease after its last claim. Calls must not overlap.
-    pub fn renew(&self) -> BoxFuture<'_, SqlResult<()>> {
+    /// Returns the microseconds until the next call is due, if there is a claim.
+    pub fn renew(&self) -> BoxFuture<'_, SqlResult<Option<i64>>> {
         Box::pin(async move {
-            if self.claim_count() > 0 {
-                (self.wake)();
-            }
             let (lease, old) = join(self.renew_lease(), self.renew_old_records()).await;
-            if lease.is_ok() {
-                self.state.lock().tended_at = (self.clock)();
-            }
-            lease.and(old)
+            lease?;
+            let (now, mut state) = ((self.clock)(), self.state.lock());
+            let pause = state.pause(now);
+            state.due_at = now.saturating_add(pause.unwrap_or_default());
+            old.map(|()| pause)
         })
     }
 
@@ -315,5 +326,6 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         self.liveness.state.lock().held.remove(&self.number);
+        (self.liveness.wake)();
     }
 }

@@ -59,15 +59,23 @@ impl Node {
 
     /// Two nodes that can call each other.
     fn linked(cluster: &FakeCluster) -> [Self; 2] {
+        Self::linked_with(cluster, None)
+    }
+
+    fn linked_with(cluster: &FakeCluster, activity: Option<&Activity>) -> [Self; 2] {
         let [a, b] = [(); 2].map(|()| Responder::default());
         [(a.clone(), b.clone()), (b, a)].map(|(own, other)| {
             let options = Options::within(Arc::default()).peers(Arc::new(Link(other)), own);
-            Self::with_options(cluster, options)
+            Self::with_activity(cluster, options, activity)
         })
     }
 
-    /// The count of the store's commits takes the place of the journal.
     fn with_options(cluster: &FakeCluster, options: Options) -> Self {
+        Self::with_activity(cluster, options, None)
+    }
+
+    /// The count of the store's commits takes the place of the journal.
+    fn with_activity(cluster: &FakeCluster, options: Options, activity: Option<&Activity>) -> Self {
         let began = Instant::now();
         let engines = crate::engines(
             cluster.client_with(Builder::default().changes_tables()),
@@ -75,7 +83,8 @@ impl Node {
             Arc::new(move || began.elapsed().as_micros() as i64),
             options.clone(),
         );
-        let tasks = Tasks::new(engines.clone(), &options);
+        let mut tasks = Tasks::new(engines.clone(), &options);
+        Arc::get_mut(&mut tasks).unwrap().activity = activity.cloned();
         let mut running = JoinSet::new();
         let own = tasks.clone();
         running.spawn(async move { own.run().await });

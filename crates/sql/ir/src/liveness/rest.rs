@@ -28,8 +28,8 @@ use crate::catalog::keys;
 use crate::records::try_commit;
 use crate::store::{Begin, read_range};
 
-/// A node vouches for its lease for so long after it has tended it, which is due every second.
-const VOUCHED_MICROS: i64 = 3_000_000;
+/// A node vouches for its lease until a renewal is this late.
+const VOUCHED_MICROS: i64 = 2_000_000;
 /// A claim lets a guarded lease rest after this time. The other nodes have noticed its lease by
 /// then, so they are asking for it when it begins to rest.
 const GUARDED_AFTER_MICROS: i64 = 20_000_000;
@@ -110,8 +110,8 @@ impl Liveness {
 
     /// The number of this node, if it keeps its lease up to date.
     pub fn vouch(&self) -> Option<u64> {
-        let untended = (self.clock)().saturating_sub(self.state.lock().tended_at);
-        (untended <= VOUCHED_MICROS).then_some(self.node)
+        let delay = (self.clock)().saturating_sub(self.state.lock().due_at);
+        (delay <= VOUCHED_MICROS).then_some(self.node)
     }
 
     /// Reads the leases of the other nodes.

@@ -82,11 +82,14 @@ impl Engines {
         if self.first.jobs.since_renewal.lock().take() {
             self.first.liveness.note_commits();
         }
-        self.first.liveness.renew().await
+        if let Some(micros) = self.first.liveness.renew().await? {
+            self.jobs().of_node(Kind::Liveness).wake_in(micros);
+        }
+        Ok(())
     }
 
     /// Challenges each lease at rest for which no node vouches. `known`: what an earlier run has
-    /// read, unless there was a commit since.
+    /// read, unless there was a commit since. The caller must repeat this while a lease rests.
     pub async fn challenge_leases(&self, job: &Job, known: &mut Option<OtherLeases>) -> SqlResult<()> {
         let first = &self.first;
         let others = match known {
@@ -106,8 +109,6 @@ impl Engines {
             return Ok(());
         }
         tracing::trace!(target: PATHS, path = "lease-rests");
-        // The death of a node is no event.
-        job.wake();
         if others.has_guarded {
             job.run_within(GUARDED_INTERVAL);
         }

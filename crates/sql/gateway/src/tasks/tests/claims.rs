@@ -161,6 +161,25 @@ async fn a_node_that_dies_at_rest_loses_its_claims_after_their_term() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn quiescent_nodes_seldom_tend_leases_and_still_notice_a_death() {
+    let cluster = FakeCluster::new();
+    let [a, b] = Node::linked_with(&cluster, Some(&Activity::default()));
+    drop(a.session("meridian", LIMITED).await);
+    let _holder = log_in(&a).await.unwrap();
+    pass(100).await;
+    let runs = || [a.job(Kind::Liveness).runs, b.job(Kind::Challenges).runs];
+    let before = runs();
+    assert_eq!(commits_within(&cluster, 90).await, 0);
+    // A fifth of the count's term is 6 s, and a quiescent tick 15 s.
+    assert_eq!(runs(), [before[0] + 15, before[1] + 6]);
+    drop(a);
+    pass(25).await;
+    assert_eq!(log_in(&b).await.err().unwrap().code, "53300");
+    pass(17).await;
+    drop(log_in(&b).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_be_asked_keeps_its_claims_by_answering_challenges() {
     let (cluster, a, b) = two_nodes(true);
     let mut holder = a

@@ -171,7 +171,7 @@ impl Catalog {
     }
 
     /// Takes over what the store has for some OIDs. An unchanged descriptor keeps its identity.
-    fn apply(&mut self, stored: impl IntoIterator<Item = (Oid, Option<Object>)>) {
+    pub fn apply(&mut self, stored: impl IntoIterator<Item = (Oid, Option<Object>)>) {
         let mut tables = BTreeSet::new();
         for (oid, object) in stored {
             let mut object = object.or_else(|| built_in_schema(oid));

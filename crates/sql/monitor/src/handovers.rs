@@ -21,10 +21,12 @@ use super::gather::encode;
 use super::peers::Peer;
 use super::{Monitor, Question};
 
-/// The size limit of a [`Backlog`], and so of a call and of a change.
+/// The size limit of a [`Backlog`], and so of a change. Escapes can double it in a call.
 const MAX_BYTES: usize = 256 << 10;
 /// What a change, and each of its objects, takes apart from descriptors.
 const OVERHEAD_BYTES: usize = 64;
+/// So many changes make a backlog long. A transaction may lag by twice as many versions.
+const LONG: usize = 32;
 
 /// A commit that has changed only temporary objects.
 #[derive(Clone, Serialize, Deserialize)]
@@ -73,18 +75,18 @@ impl Change {
     /// Makes the next version of the catalog that it follows.
     pub fn apply(&self, catalog: &mut Catalog) -> SqlResult<()> {
         assert_eq!(catalog.version, self.follows, "a change fits only one version");
+        let mut stored = Vec::new();
         for (oid, descriptor) in &self.objects {
-            match descriptor {
-                Some(descriptor) => catalog.insert(decode_descriptor(descriptor.as_bytes())?),
-                None => drop(catalog.remove(*oid)),
-            }
+            let object = descriptor.as_ref().map(|it| decode_descriptor(it.as_bytes()));
+            stored.push((*oid, object.transpose()?));
         }
+        catalog.apply(stored);
         catalog.version += 1;
         Ok(())
     }
 }
 
-/// The newest changes that wait for a call, or for the version that they follow.
+/// The newest changes that wait for a call, or until a statement needs them.
 #[derive(Default)]
 pub struct Backlog {
     changes: VecDeque<Change>,
@@ -102,6 +104,11 @@ impl Backlog {
         {
             self.bytes -= oldest.bytes();
         }
+    }
+
+    /// Whether its changes should be taken before any is forgotten.
+    pub fn is_long(&self) -> bool {
+        self.changes.len() >= LONG || self.bytes >= MAX_BYTES / 2
     }
 
     /// Takes the changes of one database that lead on from a version without a gap. It keeps only
@@ -206,13 +213,12 @@ impl Monitor {
                     peer
                 });
             }
-            tokio::select! {
-                           biased;
-                           Some(peer) = calls.next() => {
-            called.remove(&peer);
-            }
-                           () = has_unsent.notified() => {}
-                       }
+            let answered = tokio::select! {
+                biased;
+                Some(peer) = calls.next() => peer,
+                () = has_unsent.notified() => continue,
+            };
+            called.remove(&answered);
         }
     }
 }

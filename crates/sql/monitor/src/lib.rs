@@ -131,6 +131,9 @@ pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync {
     fn answer(self, node: &Monitor) -> Self::Answer;
 }
 
+/// A longer question is not urgent, whatever its topic.
+const MAX_URGENT_BYTES: usize = 16 << 10;
+
 /// A question in transit.
 #[derive(Serialize, Deserialize)]
 struct Envelope {
@@ -263,8 +266,12 @@ impl Monitor {
 
     /// Whether a question should not wait behind others. An operator must be able to terminate the
     /// sessions that flood this node with them, and to revoke their privileges. A late
-    /// answer about a lease costs two commits, and a late handover costs reads.
+    /// answer about a lease costs two commits, and late temporary objects cost reads.
     pub fn is_urgent(question: &[u8]) -> bool {
+        // An urgent answer runs on a thread that serves statements.
+        if question.len() > MAX_URGENT_BYTES {
+            return false;
+        }
         let topics = [
             signals::Find::TOPIC,
             signals::Signal::TOPIC,

@@ -22,7 +22,7 @@
 //! | `unawaited` | makes up for locks that statements have not awaited |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
-//! | `lagging` | gets or passes the temporary objects of other sessions without reading them |
+//! | `lagging` | spares statements the reads for the temporary objects of other sessions |
 //! | `group` | locks once for statements that have arrived together |
 //! | `conflict_queue` | queues the losers of conflicts |
 //! | `hot_rows` | locks contended rows at the statement |
@@ -221,7 +221,7 @@ pub struct Engine {
     catalog: Arc<Mutex<Arc<Catalog>>>,
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
-    /// The changes from other nodes that follow a version which this one does not know yet.
+    /// The changes from other nodes that the known catalog lacks.
     handed: Mutex<Backlog>,
     statistics: Arc<statistics::Statistics>,
     templates: plans::SharedTemplates,
@@ -448,8 +448,6 @@ impl Engine {
             // The database may have got a connection limit.
             self.jobs.sessions.wake();
             self.newest_version.fetch_max(catalog.version, Ordering::AcqRel);
-            drop(known);
-            self.apply_handed();
         }
     }
 }

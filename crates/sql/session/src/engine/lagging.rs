@@ -1,13 +1,15 @@
 //! Spares statements the reads that would tell them of the temporary objects of other sessions.
 //!
-//! The node that commits them [hands them over](meridian_sql_monitor::handovers), so the others
-//! usually know the exact catalog. But a handover can be late or lost. So the record of the
-//! catalog's version says since when only temporary objects have changed. If the node knows a
-//! catalog from that time, a transaction takes it, and *lags* behind its snapshot.
+//! The record of the catalog's version says since when only temporary objects have changed. If the
+//! node knows a catalog from that time, a transaction takes it, and *lags* behind its snapshot.
 //!
 //! Invariant: a lagging catalog serves only work whose result no temporary object can affect.
-//! Before any other, the transaction *catches up*: it reads the exact catalog of the same snapshot.
+//! Before any other, the transaction *catches up*: it gets the exact catalog of the same snapshot.
 //! The session decides for the client's statement, and a routine for each part of its body.
+//!
+//! Catching up usually takes no read, because the committing node has
+//! [sent the changes](meridian_sql_monitor::handovers). They wait until then, since every new
+//! catalog makes all cached plans check their basis.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -85,15 +87,19 @@ pub(super) fn needs_exact_catalog(tree: &Tree) -> bool {
 impl Follower for Engine {
     fn receive(&self, changes: Vec<Change>) {
         for change in changes {
-            self.handed.lock().push(change);
+            let mut handed = self.handed.lock();
+            handed.push(change);
+            if handed.is_long() {
+                drop(handed);
+                self.apply_handed();
+            }
         }
-        self.apply_handed();
     }
 }
 
 impl Engine {
     /// Moves the known catalog on by the changes from other nodes that follow it.
-    pub(super) fn apply_handed(&self) {
+    pub fn apply_handed(&self) {
         let known = self.known_catalog();
         let changes = self.handed.lock().take_following(known.version);
         if changes.is_empty() {
@@ -163,6 +169,14 @@ impl TransactionState {
 impl EngineSession {
     pub(super) fn lags(&self) -> bool {
         self.open.as_ref().is_some_and(TransactionState::lags)
+    }
+
+    /// The catalog of its node, which its next snapshot will probably allow.
+    pub(super) fn likely_catalog(&self) -> Arc<Catalog> {
+        if self.context.temporary_schema.is_some() {
+            self.engine.apply_handed();
+        }
+        self.engine.known_catalog()
     }
 
     /// Whether its next snapshot may lag. Cursors and triggers of earlier statements would run in

@@ -51,7 +51,7 @@ impl EngineSession {
         params: &[Datum],
         inserted: Option<&ast::QualifiedName>,
     ) -> Vec<Bytes> {
-        let catalog = self.engine.known_catalog();
+        let catalog = self.likely_catalog();
         let Some(planned) = self.cached_plan(prepared, &catalog, |plan| !plan.parameters.is_custom()) else {
             return inserted
                 .map(|table| self.expected_epochs(table))
@@ -78,7 +78,7 @@ impl EngineSession {
 
     /// The epochs of the sequences that an INSERT into this table will probably read.
     fn expected_epochs(&self, table: &ast::QualifiedName) -> Vec<Bytes> {
-        let catalog = self.engine.known_catalog();
+        let catalog = self.likely_catalog();
         let path = self.search_path(&catalog);
         let binder = meridian_sql_pg_catalog::binder(&catalog, &self.context, &path, "", Vec::new());
         // `Binder::table` would copy the whole descriptor for each statement.
@@ -118,7 +118,7 @@ impl EngineSession {
         prepared: &Arc<Prepared>,
         params: &[Datum],
     ) -> Option<(Arc<StatementPlan>, Env)> {
-        let catalog = Some(self.engine.known_catalog()).filter(|known| known.version > 0)?;
+        let catalog = Some(self.likely_catalog()).filter(|known| known.version > 0)?;
         let is_point = |planned: &StatementPlan| self.is_point(planned);
         let mut planned = self.cached_plan(prepared, &catalog, is_point)?;
         let context = Arc::make_mut(&mut self.context);

@@ -89,6 +89,7 @@ impl Engine {
         txn: &dyn Transaction,
         likely: &Arc<Catalog>,
     ) -> SqlResult<Arc<Catalog>> {
+        self.apply_handed();
         let catalog = catalog::load_from(txn, &self.known_catalog(), likely).await?;
         self.learn(&catalog);
         Ok(catalog)

@@ -95,7 +95,13 @@ impl Node {
         self.engines.opened()[0].session("ann", &[]).unwrap()
     }
 
+    /// With the changes that it has heard of.
     fn catalog(&self) -> Arc<Catalog> {
+        self.engines.opened()[0].apply_handed();
+        self.known_catalog()
+    }
+
+    fn known_catalog(&self) -> Arc<Catalog> {
         self.engines.monitor().databases.known_catalog(0).unwrap()
     }
 
@@ -203,6 +209,23 @@ async fn only_a_block_with_a_schema_change_pays_for_a_temporary_table_before_its
     }
     // The commit of a schema change is refused, and takes a newer snapshot. READ COMMITTED has one.
     assert_eq!(further, [0, 0, 0, 0, 2, 2]);
+}
+
+#[tokio::test]
+async fn ordinary_statements_keep_their_catalog_for_many_changes_and_never_read_it() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (receiver, mut sender) = (Node::new(&cluster), Node::new(&cluster));
+    let (mut here, mut there) = with_tables(receiver.session(), sender.session()).await;
+    let (mut counts, mut versions) = (Vec::new(), Vec::new());
+    for number in 0..80 {
+        run(&mut there, &format!("CREATE TEMP TABLE x{number} ()")).await;
+        receiver.hear(&sender.call().unwrap());
+        counts.push(requests(&cluster, send(&mut here, "SELECT n FROM t WHERE id = 1")).await);
+        versions.push(receiver.known_catalog().version);
+    }
+    versions.dedup();
+    assert_eq!(versions.len(), 3, "{versions:?}");
+    assert!(counts[4..].iter().all(|count| *count == 1), "{counts:?}");
 }
 
 #[tokio::test]

@@ -195,7 +195,7 @@ impl EngineSession {
         };
         let catalog = match &self.open {
             Some(open) => open.catalog.clone(),
-            None => Some(self.engine.known_catalog()).filter(|known| known.version > 0)?,
+            None => Some(self.likely_catalog()).filter(|known| known.version > 0)?,
         };
         let context = Arc::make_mut(&mut self.context);
         context.statement_time = (self.engine.clock)();

@@ -17,18 +17,29 @@ impl Ddl<'_> {
         // The transaction may not have learned of a cluster version that others have used already.
         let records_all = Feature::TrackedCasts.is_enabled(&*self.run.txn)
             || self.catalog.casts().any(|(_, _, cast)| cast.is_tracked);
-        let (examined, after) = (&self.changed | &self.affected(), Arc::new(self.catalog.clone()));
-        for object in examined.into_iter().filter_map(|oid| after.object(oid)) {
+        let (affected, after) = (self.affected(), Arc::new(self.catalog.clone()));
+        for object in (&self.changed | &affected)
+            .into_iter()
+            .filter_map(|oid| after.object(oid))
+        {
             let (oid, recorded) = (object.oid(), object.conversions());
-            if !records_all && recorded.is_none() {
+            let is_current = match (recorded, self.before.object(oid)) {
+                (None, _) => !records_all,
+                (Some(_), old) => {
+                    !affected.contains(&oid) && old.is_some_and(|old| converts_alike(old, object))
+                }
+            };
+            if is_current {
                 continue;
             }
             let found = (!object.definitions().is_empty()).then(|| conversions(&after, object));
             let is_follower = !self.changed.contains(&oid) || self.followers.contains(&oid);
             // A new record makes a follower conflict with other changes, so it must be necessary.
-            if found == *recorded
-                || is_follower && recorded.is_none() && !needs_further_cast(recorded, &found)
-            {
+            let is_sufficient = match recorded {
+                Some(recorded) => found.iter().all(|found| found.is_subset(recorded)),
+                None => !needs_further_cast(recorded, &found),
+            };
+            if found == *recorded || is_follower && is_sufficient {
                 continue;
             }
             self.followers.extend(is_follower.then_some(oid));
@@ -38,21 +49,27 @@ impl Ddl<'_> {
         interrupt::check()
     }
 
-    /// The objects whose definitions may make other conversions although their text stays: a field
-    /// that they select has another type, or another cast takes the place of a dropped one.
+    /// The objects whose definitions may make other conversions although their text stays, because
+    /// a field that they select has another type.
     fn affected(&self) -> BTreeSet<Oid> {
-        let is_cause = |old: &&Arc<Object>| match self.catalog.object(old.oid()) {
-            Some(new) => has_retyped_column(old, new),
-            None => {
-                old.as_routine().is_some_and(|found| found.as_cast().is_some())
-                    && self.catalog.casts().next().is_some()
-            }
-        };
         let changed = self.changed.iter().filter_map(|oid| self.before.object(*oid));
-        let causes = changed.filter(is_cause).map(|old| old.oid());
-        let users = self.before.possible_users(causes).into_iter();
-        users.map(|user| user.oid()).collect()
+        let retyped = changed.filter(|old| {
+            let new = self.catalog.object(old.oid());
+            new.is_some_and(|new| has_retyped_column(old, new))
+        });
+        let users = self.before.possible_users(retyped.map(|old| old.oid()));
+        users.into_iter().map(|user| user.oid()).collect()
     }
+}
+
+/// Whether a change has left the definitions, their columns and the record as they were.
+fn converts_alike(old: &Object, new: &Object) -> bool {
+    fn typed(column: &Column) -> (Oid, &Option<String>, &Option<String>) {
+        (column.ty.oid, &column.default, &column.generated)
+    }
+    old.conversions() == new.conversions()
+        && old.definitions() == new.definitions()
+        && old.columns().map(typed).eq(new.columns().map(typed))
 }
 
 fn has_retyped_column(old: &Object, new: &Object) -> bool {

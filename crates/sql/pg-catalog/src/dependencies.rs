@@ -411,7 +411,16 @@ impl Collector<'_> {
                     Kind::Automatic
                 },
             );
-            let used = self.used_by(text, Some(column.ty));
+            // A default names no column, and a wide table would make a large scope for each.
+            let table = self.object.as_table().filter(|_| column.generated.is_some());
+            let Env { catalog, context, .. } = self.env;
+            let used = self.parts_of(expressions::dependencies(
+                catalog,
+                context,
+                table,
+                text,
+                Some(column.ty),
+            ));
             self.uses(default, &used, Kind::Normal);
         }
     }

@@ -300,6 +300,8 @@ impl Ddl<'_> {
         };
         let may_redefine = function.is_some() && self.binder().cast_context(from, to).is_some();
         let oid = self.oid().await?;
+        let is_tracked = Feature::TrackedCasts.is_enabled(&*self.run.txn)
+            && self.catalog.casts().all(|(_, _, cast)| cast.is_tracked);
         let described = |is_tracked| {
             let cast = Cast {
                 function: function.clone(),
@@ -317,7 +319,7 @@ impl Ddl<'_> {
             self.put(described(false));
             self.refuse_users(oid, &title)?;
         }
-        self.put(described(Feature::TrackedCasts.is_enabled(&*self.run.txn)));
+        self.put(described(is_tracked));
         Ok(())
     }
 

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::terms::{Group, Term};
 use super::{Catalog, Object, Routine};
 
-/// The record of a descriptor. `None`: it has no definitions, or was last stored before cluster
-/// version 24.
+/// The record of a descriptor. `None`: it has no definitions, or no statement has recorded them,
+/// as before cluster version 24.
 pub type Conversions = Option<BTreeSet<Conversion>>;
 
 /// A conversion between two built-in types for which a user may define a cast.
@@ -34,7 +34,7 @@ pub struct Conversion {
 
 impl Conversion {
     /// Stands for those of a definition that did not bind when it was stored, such as a view in a
-    /// cycle. A change of another object can repair it.
+    /// cycle, or that a merge has taken from a descriptor without a record.
     pub const ANY: Self = Self {
         from: Oid(0),
         to: Oid(0),
@@ -54,6 +54,16 @@ impl Conversion {
             needs_cast: needs_cast(from, to, context),
         })
     }
+
+    /// What lists a descriptor with this conversion. If it needs a user's cast, a later cast can
+    /// take over by making another overload the best, so all such descriptors share one term.
+    pub(super) fn term(self) -> Term {
+        if self.needs_cast || self == Self::ANY {
+            Term::Group(Group::NeedsCast)
+        } else {
+            Term::Converts(self.from, self.to)
+        }
+    }
 }
 
 /// Whether only a user's cast converts between two types in a context.
@@ -72,15 +82,14 @@ pub(super) fn users_of(routine: &Routine) -> Vec<Term> {
     let Some((cast, source)) = routine.as_cast().zip(routine.parameters.first()) else {
         return Vec::new();
     };
-    let converts = |from, to, needs_cast| Term::Converts(Conversion { from, to, needs_cast });
     let (from, to) = (source.ty, routine.result);
-    let mut terms = vec![Term::Converts(Conversion::ANY), converts(from, to, true)];
+    let mut terms = vec![Term::Group(Group::NeedsCast)];
     // A cast without a function does what the built-in conversion does.
     if cast.function.is_some() {
-        terms.push(converts(from, to, false));
+        terms.push(Term::Converts(from, to));
         // An implicit cast can turn round which of two array types is their common one.
         if cast.context == CastContext::Implicit && from.element().zip(to.element()).is_some() {
-            terms.push(converts(to, from, false));
+            terms.push(Term::Converts(to, from));
         }
     }
     terms.extend((!cast.is_tracked).then_some(Term::Group(Group::Unrecorded)));

@@ -219,12 +219,59 @@ async fn a_record_follows_the_changes_of_other_objects() {
         CREATE TABLE t (n int DEFAULT (make()).n); ALTER TABLE r ALTER n TYPE text"
     );
     let replaced = format!("{RIVALS}; {DROP_IMPLICIT}");
-    for (text, drop) in [(retyped, DROP_IMPLICIT), (replaced, "DROP CAST (text AS float8)")] {
+    let drop_rival = "DROP CAST (text AS float8)";
+    for (text, drop) in [
+        (&*retyped, DROP_IMPLICIT),
+        (RIVALS, drop_rival),
+        (&*replaced, drop_rival),
+    ] {
         run(session, &format!("BEGIN; {text}")).await;
         assert_eq!(users(session).await, 1, "{text}");
         assert!(is_refused(session, drop).await, "{text}");
         run(session, "ROLLBACK").await;
     }
+}
+
+#[tokio::test]
+async fn a_new_cast_that_takes_over_keeps_the_users_of_an_earlier_version() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let session = &mut node(&cluster);
+    let (earlier, rival) = RIVALS.rsplit_once(';').unwrap();
+    cluster.relay.set_version(23);
+    run(session, earlier).await;
+    cluster.relay.set_version(24);
+    run(session, &format!("{rival}; {DROP_IMPLICIT}")).await;
+    assert!(is_refused(session, "DROP CAST (text AS float8)").await);
+}
+
+#[tokio::test]
+async fn a_new_cast_turns_no_position_in_jsonb_into_a_key() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let session = &mut node(&cluster);
+    run(
+        session,
+        "CREATE TABLE t (j jsonb, i int, CHECK (j[i] IS NOT NULL))",
+    )
+    .await;
+    run(session, &REPLACING.replace("ASSIGNMENT", "IMPLICIT")).await;
+    run(session, "INSERT INTO t VALUES ('[7]', 0)").await;
+}
+
+#[tokio::test]
+async fn a_merge_keeps_the_cast_of_a_side_that_knows_an_older_cluster_version() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (here, there) = (&mut node(&cluster), &mut node(&cluster));
+    cluster.relay.set_version(23);
+    let tables = "CREATE TABLE a (t text, n int DEFAULT 1); CREATE TABLE seen (n int)";
+    run(here, &format!("{IMPLICIT}; {tables}")).await;
+    run(here, "SET meridian.read_committed = on").await;
+    // A replay would repeat the query, and find another result.
+    run(here, "BEGIN; CREATE INDEX ON a (abs(t)); TABLE seen").await;
+    cluster.relay.set_version(24);
+    run(there, "GRANT ALL ON a TO PUBLIC").await;
+    run(there, "INSERT INTO seen VALUES (1)").await;
+    run(here, "COMMIT").await;
+    assert!(is_refused(there, DROP_IMPLICIT).await);
 }
 
 #[tokio::test]

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
+
+use crate::catalog::conversions::Conversion;
 
 /// The descriptor with both changes. Fields that are not stored get their defaults.
 pub(super) fn merge<T: Serialize + DeserializeOwned>(base: &T, ours: &T, theirs: &T) -> Option<T> {
@@ -51,13 +53,14 @@ fn merge_field(name: &str, versions: [&Value; 3]) -> Option<Value> {
 }
 
 /// Those of both sides: one may have removed the last use of a conversion that the other's new
-/// definition makes too.
+/// definition makes too. A side without a record may have added any.
 fn merge_conversions([_, ours, theirs]: [&Value; 3]) -> Value {
     if ours.is_null() && theirs.is_null() {
         return Value::Null;
     }
     let lists = [ours, theirs].into_iter().filter_map(Value::as_array);
-    lists.flatten().cloned().collect()
+    let unknown = (ours.is_null() || theirs.is_null()).then(|| json!(Conversion::ANY));
+    lists.flatten().cloned().chain(unknown).collect()
 }
 
 fn merge_record(versions: [&Value; 3]) -> Option<Value> {

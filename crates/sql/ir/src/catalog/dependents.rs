@@ -85,6 +85,9 @@ impl Catalog {
         let users = installed.flat_map(|found| self.find(Term::UsesExtension(found.name.clone())));
         let mut all = self.possible_users(users.map(|object| object.oid()));
         all.extend(self.find(Term::Group(Group::Inverted)));
+        // A constant such as a `regoperator` has no word that tells the extension of its operator.
+        let operators = self.holders(oid).filter_map(|home| qualified(home.name(), ""));
+        all.extend(operators.flat_map(|term| self.find(term)));
         all
     }
 

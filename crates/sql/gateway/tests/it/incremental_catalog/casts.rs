@@ -206,6 +206,16 @@ async fn a_transaction_that_knows_an_older_cluster_version_keeps_the_records() {
     }
 }
 
+#[tokio::test]
+async fn a_constant_follows_the_operator_of_an_extension_that_moves() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let session = &mut node(&cluster);
+    let text = "CREATE SCHEMA z; CREATE EXTENSION pg_trgm;
+        CREATE TABLE t (o regoperator DEFAULT '%(text,text)'); ALTER EXTENSION pg_trgm SET SCHEMA z;
+        INSERT INTO t DEFAULT VALUES; SELECT FROM t WHERE o = 'z.%(text,text)'::regoperator";
+    assert_eq!(run(session, text).await.len(), 1);
+}
+
 /// The check comes to use the second cast, since `float8` is preferred.
 const RIVALS: &str = "CREATE CAST (text AS int) WITH INOUT AS IMPLICIT;
     CREATE TABLE t (t text CHECK (abs(t) > 0)); CREATE CAST (text AS float8) WITH INOUT AS IMPLICIT";

@@ -13,6 +13,7 @@ use meridian_rpc::internal::{
     DecideBatch, DecideRequest, EarlierCheck, RangeLockRequest, RelayedLockRequest, decision,
 };
 use meridian_rpc::locks::CONFIRMING;
+use meridian_rpc::network::links::Fitness;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{self, ListLocksRequest, LockRequest, LockResponse, Locker};
@@ -318,6 +319,13 @@ async fn a_lasting_locker_needs_a_lease_only_for_a_lock_that_it_lacks() {
         assert_eq!(range.cluster.journals[0].last() != before, takes_lease);
         assert_eq!(range.list().await, [(2, vec![])]);
     }
+    // An owner that has lost the journal may have a successor.
+    let links = range.cluster.adjudicators["a1"].network.links();
+    links.set_fitness(&"a1".into(), Fitness::Failed);
+    let before = range.cluster.journals[0].last();
+    let id = range.ask(renewal).await;
+    let is_kept = range.status(id, SOON).await == Some(Status::Done);
+    assert!(!is_kept || range.cluster.journals[0].last() != before);
 }
 
 #[tokio::test(start_paused = true)]

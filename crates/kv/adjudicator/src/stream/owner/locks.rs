@@ -55,8 +55,10 @@ impl Owner {
         // The locks may have expired since the table has last learned the time.
         self.update_locks();
         let last = self.ctx.committed.last(self.stream);
-        let is_replaced = last.is_some_and(|last| last.epoch > self.epoch());
-        let is_kept = !is_replaced && self.locks.only_prolongs(&call.request);
+        // A node that has lost the journal would not hear of its successor.
+        let may_be_replaced = last.is_some_and(|last| last.epoch > self.epoch())
+            || self.ctx.env.network.links().has_failed(&self.ctx.env.node);
+        let is_kept = !may_be_replaced && self.locks.only_prolongs(&call.request);
         if is_kept {
             tracing::trace!(target: PATHS, path = "lock-kept");
         }

@@ -1,4 +1,4 @@
-//! Trims the log every few seconds, concurrently with its writer.
+//! Trims the log periodically, concurrently with its writer.
 //!
 //! ```text
 //! candidate every stream ── choose segments ── copy what is still needed to BASE.new, sync ── rename to BASE, sync ── move the index
@@ -111,9 +111,12 @@ impl Trimmer {
         let pause = (min_age / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
         let trimmer = Arc::new(self);
         loop {
+            // Nothing is trimmed until all segments are verified, so that must not slow down.
+            let is_verifying = !trimmer.unread.lock().is_empty();
             tokio::select! {
                 biased;
                 () = stopped.cancelled() => return,
+                () = tokio::time::sleep(pause), if is_verifying => {}
                 () = trimmer.env.network.activity().sleep(pause) => {}
             }
             match trimmer.journal.config().writer {

@@ -25,8 +25,8 @@ const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
 /// Limits a node's status to the services that these headers name. An older node reports all.
 pub const ROLE_HEADER: &str = "meridian-role";
 
-/// Asks for the services with these roles, or for all if none is named. Periodic surveys name what
-/// they need, because the figures of the other services cost more than the call.
+/// Asks for the services with these roles, or for all if none is named. The figures of all services
+/// cost more than the call.
 pub(crate) fn status_request(roles: &[Role]) -> tonic::Request<NodeStatusRequest> {
     let mut request = tonic::Request::new(NodeStatusRequest {});
     for role in roles {

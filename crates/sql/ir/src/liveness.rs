@@ -100,7 +100,7 @@ impl Held {
         self.due_in(now) <= 0
     }
 
-    /// A clock that was set back does not lengthen the wait.
+    /// The time until its renewal; at most one period, in case the clock is corrected meanwhile.
     fn due_in(&self, now: i64) -> i64 {
         self.term_micros / RENEWALS_PER_TERM - now.saturating_sub(self.renewed_at).max(0)
     }

@@ -30,8 +30,8 @@ use crate::store::{Begin, read_range};
 
 /// A node vouches for its lease until a renewal is this late.
 const VOUCHED_MICROS: i64 = 2_000_000;
-/// A claim lets a guarded lease rest after this time. The other nodes have noticed its lease by
-/// then, so they are asking for it when it begins to rest.
+/// A claim lets a guarded lease rest after this time. The other nodes follow its lease by then,
+/// so they notice within a few seconds that it rests.
 const GUARDED_AFTER_MICROS: i64 = 20_000_000;
 
 /// Whether a claim lets its lease rest.

@@ -118,7 +118,7 @@ impl Engines {
                 continue;
             }
             tracing::trace!(target: PATHS, path = "lease-challenged");
-            // The terms count from the last run, in which the node may have answered.
+            // The terms count from the latest time at which the node may have answered.
             let silence_micros = job.kind.interval().as_micros() as i64;
             first.liveness.challenge(*node, silence_micros).await?;
             self.jobs()

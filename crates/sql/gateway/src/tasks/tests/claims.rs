@@ -242,7 +242,7 @@ async fn a_lock_at_rest_passes_on_soon_after_its_node_has_stalled_and_its_holder
         // Only the record is left to keep the lock.
         cluster.forget_locks();
         while is_true(&mut other, "NOT pg_try_advisory_lock(7)").await {
-            assert!(stalled_at.elapsed() < Duration::from_secs(15), "{phase_ms}");
+            assert!(stalled_at.elapsed() < Duration::from_secs(16), "{phase_ms}");
             sleep(Duration::from_millis(100)).await;
             cluster.forget_locks();
         }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use meridian_sql_binder::is_polymorphic;
 use meridian_sql_ir::catalog::operators_and_casts::{Cast, Notation, Operator};
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter, Support};
-use meridian_sql_ir::catalog::{Object, PG_CATALOG, Routine};
+use meridian_sql_ir::catalog::{Catalog, Object, PG_CATALOG, Routine};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, refusal};
 use meridian_sql_parser::ast::{self, NotationName, NotationStatement, QualifiedName, RoutineKind};
-use meridian_sql_pg_catalog::dependencies::Graph;
+use meridian_sql_pg_catalog::dependencies::{Graph, mentioned};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::{self, CastContext};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult, interrupt};
 
 use super::invalid;
 use crate::Ddl;
@@ -300,8 +300,6 @@ impl Ddl<'_> {
         };
         let may_redefine = function.is_some() && self.binder().cast_context(from, to).is_some();
         let oid = self.oid().await?;
-        let is_tracked = Feature::TrackedCasts.is_enabled(&*self.run.txn)
-            && self.catalog.casts().all(|(_, _, cast)| cast.is_tracked);
         let described = |is_tracked| {
             let cast = Cast {
                 function: function.clone(),
@@ -314,23 +312,45 @@ impl Ddl<'_> {
                 ..descriptor(DATABASE_OWNER, &[from], to, Notation::Cast(cast))
             }))
         };
+        let before = (context == CastContext::Implicit).then(|| Arc::new(self.catalog.clone()));
         if may_redefine {
             // Untracked, so that the search includes the descriptors without a record.
             self.put(described(false));
             self.refuse_users(oid, &title)?;
         }
-        self.put(described(is_tracked));
-        Ok(())
+        self.put(described(Feature::TrackedCasts.is_enabled(&*self.run.txn)));
+        before.map_or(Ok(()), |before| self.refuse_rivalry(&before, &title))
     }
 
     /// Definitions are bound again for each statement, so they would follow a new cast.
     fn refuse_users(&self, cast: Oid, title: &str) -> SqlResult<()> {
         let env = self.env();
         let users = Graph::new(&env).dependents(Target::Object(cast));
-        users.first().map_or(Ok(()), |user| {
+        self.refuse_change_of(users.first().map(|user| user.dependent), title)
+    }
+
+    /// Where a definition needs an implicit cast, a further one can make another overload the best,
+    /// or none.
+    fn refuse_rivalry(&self, before: &Arc<Catalog>, title: &str) -> SqlResult<()> {
+        let implicit = before
+            .casts()
+            .filter(|(_, _, cast)| cast.context == CastContext::Implicit);
+        let rivals = Vec::from_iter(implicit.map(|(_, routine, _)| routine.oid));
+        let after = Arc::new(self.catalog.clone());
+        let changed = before.possible_users(rivals.clone()).into_iter().find(|user| {
+            let needs = mentioned(before, user);
+            needs.iter().any(|oid| rivals.contains(oid)) && needs != mentioned(&after, user)
+        });
+        // An interrupt looks like a definition that does not bind.
+        interrupt::check()?;
+        self.refuse_change_of(changed.map(|user| Target::Object(user.oid())), title)
+    }
+
+    fn refuse_change_of(&self, user: Option<Target>, title: &str) -> SqlResult<()> {
+        user.map_or(Ok(()), |user| {
             let what = format!(
                 "a {title} would change the meaning of {}",
-                user.dependent.describe(&env)
+                user.describe(&self.env())
             );
             Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
                 .hint("Drop that first, and create it again afterwards."))

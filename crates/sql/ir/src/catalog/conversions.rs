@@ -54,16 +54,6 @@ impl Conversion {
             needs_cast: needs_cast(from, to, context),
         })
     }
-
-    /// What lists a descriptor with this conversion. If it needs a user's cast, a later cast can
-    /// take over by making another overload the best, so all such descriptors share one term.
-    pub(super) fn term(self) -> Term {
-        if self.needs_cast || self == Self::ANY {
-            Term::Group(Group::NeedsCast)
-        } else {
-            Term::Converts(self.from, self.to)
-        }
-    }
 }
 
 /// Whether only a user's cast converts between two types in a context.
@@ -82,14 +72,15 @@ pub(super) fn users_of(routine: &Routine) -> Vec<Term> {
     let Some((cast, source)) = routine.as_cast().zip(routine.parameters.first()) else {
         return Vec::new();
     };
+    let converts = |from, to, needs_cast| Term::Converts(Conversion { from, to, needs_cast });
     let (from, to) = (source.ty, routine.result);
-    let mut terms = vec![Term::Group(Group::NeedsCast)];
+    let mut terms = vec![Term::Converts(Conversion::ANY), converts(from, to, true)];
     // A cast without a function does what the built-in conversion does.
     if cast.function.is_some() {
-        terms.push(Term::Converts(from, to));
+        terms.push(converts(from, to, false));
         // An implicit cast can turn round which of two array types is their common one.
         if cast.context == CastContext::Implicit && from.element().zip(to.element()).is_some() {
-            terms.push(Term::Converts(to, from));
+            terms.push(converts(to, from, false));
         }
     }
     terms.extend((!cast.is_tracked).then_some(Term::Group(Group::Unrecorded)));

@@ -48,8 +48,8 @@ pub struct Cast {
     /// The weakest context in which it is applied.
     #[serde(with = "StoredContext")]
     pub context: CastContext,
-    /// Whether no descriptor without a record of its [conversions](super::conversions) can need it:
-    /// it is newer than those, and cannot take over from a cast that is not.
+    /// Whether it is newer than all descriptors that lack a record of their
+    /// [conversions](super::conversions), so that none of those needs it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_tracked: bool,
 }

@@ -62,8 +62,8 @@ pub(super) enum Term {
     UsesType(Oid),
     /// An extension whose types, functions or views the object may use.
     UsesExtension(String),
-    /// Two built-in types between which a definition converts without needing a user's cast.
-    Converts(Oid, Oid),
+    /// A conversion that a definition makes.
+    Converts(Conversion),
     /// The hash of a [word](super::words) in a definition.
     Word(u64),
     /// The hashes of the names before and after a dot in a definition.
@@ -91,8 +91,6 @@ pub(super) enum Group {
     UncommittedEnums,
     /// Objects with definitions, but without a record of their conversions.
     Unrecorded,
-    /// Objects whose definitions may need a user's cast between built-in types.
-    NeedsCast,
 }
 
 /// The entries of the index for an object.
@@ -212,7 +210,7 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
         .any(|ty| ty.element().unwrap_or(*ty) == Oid::REGNAMESPACE);
     let definitions = object.definitions();
     match object.conversions() {
-        Some(recorded) => terms.extend(recorded.iter().copied().map(Conversion::term)),
+        Some(recorded) => terms.extend(recorded.iter().copied().map(Term::Converts)),
         None => terms.extend((!definitions.is_empty()).then_some(Term::Group(Group::Unrecorded))),
     }
     for text in definitions {

@@ -216,55 +216,40 @@ async fn a_constant_follows_the_operator_of_an_extension_that_moves() {
     assert_eq!(run(session, text).await.len(), 1);
 }
 
-/// The check comes to use the second cast, since `float8` is preferred.
-const RIVALS: &str = "CREATE CAST (text AS int) WITH INOUT AS IMPLICIT;
-    CREATE TABLE t (t text CHECK (abs(t) > 0)); CREATE CAST (text AS float8) WITH INOUT AS IMPLICIT";
-
 #[tokio::test]
-async fn a_record_follows_the_changes_of_other_objects() {
+async fn a_record_follows_the_type_of_a_field_that_it_selects() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let session = &mut node(&cluster);
-    let retyped = format!(
-        "{IMPLICIT}; CREATE TABLE r (n int); CREATE FUNCTION make() RETURNS r LANGUAGE sql AS 'TABLE r';
-        CREATE TABLE t (n int DEFAULT (make()).n); ALTER TABLE r ALTER n TYPE text"
-    );
-    let replaced = format!("{RIVALS}; {DROP_IMPLICIT}");
-    let drop_rival = "DROP CAST (text AS float8)";
-    for (text, drop) in [
-        (&*retyped, DROP_IMPLICIT),
-        (RIVALS, drop_rival),
-        (&*replaced, drop_rival),
-    ] {
-        run(session, &format!("BEGIN; {text}")).await;
-        assert_eq!(users(session).await, 1, "{text}");
-        assert!(is_refused(session, drop).await, "{text}");
-        run(session, "ROLLBACK").await;
+    let text = "CREATE TABLE r (n int); CREATE FUNCTION make() RETURNS r LANGUAGE sql AS 'TABLE r';
+        CREATE TABLE t (n int DEFAULT (make()).n); ALTER TABLE r ALTER n TYPE text";
+    run(session, &format!("{IMPLICIT}; {text}")).await;
+    assert_eq!(users(session).await, 1);
+    assert!(is_refused(session, DROP_IMPLICIT).await);
+}
+
+#[tokio::test]
+async fn a_cast_is_refused_if_it_would_compete_with_one_that_a_definition_uses() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let session = &mut node(&cluster);
+    let ambiguous = format!("{IMPLICIT}; CREATE TABLE t (s text CHECK (abs(s) > 0))");
+    let taken_over = "CREATE TYPE e AS ENUM ('1'); CREATE CAST (e AS int) WITH INOUT AS IMPLICIT;
+        CREATE FUNCTION f(int, varchar) RETURNS bool IMMUTABLE RETURN true;
+        CREATE FUNCTION f(e, float8) RETURNS bool IMMUTABLE RETURN true;
+        CREATE TABLE t (x e, s text, CHECK (f(x, s)))";
+    let rival = "CREATE CAST (text AS float8) WITH INOUT AS IMPLICIT";
+    for version in [23, 24] {
+        cluster.relay.set_version(version);
+        for text in [&ambiguous, taken_over] {
+            let harmless = "CREATE CAST (text AS date) WITH INOUT AS IMPLICIT";
+            run(session, &format!("BEGIN; {text}; {harmless}; SAVEPOINT s")).await;
+            assert!(is_refused(session, rival).await, "{version}: {text}");
+            run(
+                session,
+                &format!("ROLLBACK TO s; DROP TABLE t; {rival}; ROLLBACK"),
+            )
+            .await;
+        }
     }
-}
-
-#[tokio::test]
-async fn a_new_cast_that_takes_over_keeps_the_users_of_an_earlier_version() {
-    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
-    let session = &mut node(&cluster);
-    let (earlier, rival) = RIVALS.rsplit_once(';').unwrap();
-    cluster.relay.set_version(23);
-    run(session, earlier).await;
-    cluster.relay.set_version(24);
-    run(session, &format!("{rival}; {DROP_IMPLICIT}")).await;
-    assert!(is_refused(session, "DROP CAST (text AS float8)").await);
-}
-
-#[tokio::test]
-async fn a_new_cast_turns_no_position_in_jsonb_into_a_key() {
-    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
-    let session = &mut node(&cluster);
-    run(
-        session,
-        "CREATE TABLE t (j jsonb, i int, CHECK (j[i] IS NOT NULL))",
-    )
-    .await;
-    run(session, &REPLACING.replace("ASSIGNMENT", "IMPLICIT")).await;
-    run(session, "INSERT INTO t VALUES ('[7]', 0)").await;
 }
 
 #[tokio::test]
@@ -282,18 +267,6 @@ async fn a_merge_keeps_the_cast_of_a_side_that_knows_an_older_cluster_version() 
     run(there, "INSERT INTO seen VALUES (1)").await;
     run(here, "COMMIT").await;
     assert!(is_refused(there, DROP_IMPLICIT).await);
-}
-
-#[tokio::test]
-async fn of_two_casts_that_serve_a_definition_concurrent_drops_leave_one() {
-    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
-    let (here, there) = (&mut node(&cluster), &mut node(&cluster));
-    run(here, RIVALS).await;
-    let block = format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {DROP_IMPLICIT}");
-    run(here, &block).await;
-    let _ = try_run(there, "SET lock_timeout = 10; DROP CAST (text AS float8)").await;
-    let _ = try_run(here, "COMMIT").await;
-    run(there, "INSERT INTO t VALUES ('1')").await;
 }
 
 #[tokio::test]

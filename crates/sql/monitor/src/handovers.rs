@@ -6,6 +6,7 @@
 //! change reads it from the store.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Weak;
 
 use futures::StreamExt;
@@ -106,23 +107,29 @@ impl Backlog {
         }
     }
 
-    /// Whether its changes should be taken before any is forgotten.
-    pub fn is_long(&self) -> bool {
-        self.changes.len() >= LONG || self.bytes >= MAX_BYTES / 2
+    /// Whether it has no change.
+    pub fn is_empty(&self) -> bool {
+        self.changes.is_empty()
     }
 
-    /// Takes the changes of one database that lead on from a version without a gap. It keeps only
-    /// those behind the gap, because the calls of different nodes can overtake each other.
-    pub fn take_following(&mut self, mut version: u64) -> Vec<Change> {
+    /// Whether its changes should be taken before this one is added.
+    pub fn is_full_for(&self, change: &Change) -> bool {
+        self.changes.len() >= LONG || self.bytes + change.bytes() > MAX_BYTES
+    }
+
+    /// Takes the changes of one database that lead through these versions without a gap. It keeps
+    /// the later ones, because the calls of different nodes can overtake each other.
+    pub fn take_following(&mut self, versions: Range<u64>) -> Vec<Change> {
+        let mut version = versions.start;
         let mut all = Vec::from(std::mem::take(self).changes);
         all.sort_by_key(|change| change.follows);
         let mut chain = Vec::new();
         for change in all {
             // An unread catalog has version 0, and lacks even the built-in schemas.
-            if change.follows == version && version > 0 {
+            if change.follows == version && version > 0 && version < versions.end {
                 chain.push(change);
                 version += 1;
-            } else if change.follows > version {
+            } else if change.follows >= version {
                 self.push(change);
             }
         }

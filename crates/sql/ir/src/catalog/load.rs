@@ -45,16 +45,22 @@ pub fn is_sufficient(known: &Catalog, record: Option<impl AsRef<[u8]>>) -> bool 
 /// The catalog in the transaction's snapshot. Reads only its version if `known` is still the
 /// current one.
 pub async fn load(txn: &dyn Transaction, known: &Loaded) -> SqlResult<Loaded> {
-    load_from(txn, known, known).await
+    load_from(txn, &|_| known.clone(), known).await
 }
 
 /// The same from the nearer of two catalogs: a snapshot may be older than the newest known one.
-pub async fn load_from(txn: &dyn Transaction, known: &Loaded, likely: &Loaded) -> SqlResult<Loaded> {
+/// `known` gets the snapshot's version.
+pub async fn load_from(
+    txn: &dyn Transaction,
+    known: &(dyn Fn(u64) -> Loaded + Sync),
+    likely: &Loaded,
+) -> SqlResult<Loaded> {
     let found = txn.get(vec![keys::catalog_version()], false).await?;
     let version = match found.into_iter().next().flatten() {
         None => 0,
         Some(bytes) => catalog_version(&bytes)?,
     };
+    let known = &known(version);
     let is_it = |found: &&Loaded| found.version == version && (version > 0 || found.object_count() > 0);
     if let Some(found) = [likely, known].into_iter().find(is_it) {
         return Ok(found.clone());

@@ -87,12 +87,10 @@ pub(super) fn needs_exact_catalog(tree: &Tree) -> bool {
 impl Follower for Engine {
     fn receive(&self, changes: Vec<Change>) {
         for change in changes {
-            let mut handed = self.handed.lock();
-            handed.push(change);
-            if handed.is_long() {
-                drop(handed);
+            if self.handed.lock().is_full_for(&change) {
                 self.apply_handed();
             }
+            self.handed.lock().push(change);
         }
     }
 }
@@ -100,8 +98,13 @@ impl Follower for Engine {
 impl Engine {
     /// Moves the known catalog on by the changes from other nodes that follow it.
     pub fn apply_handed(&self) {
+        self.apply_handed_until(u64::MAX);
+    }
+
+    /// The same up to a version, since an older snapshot could not use a later catalog.
+    pub(super) fn apply_handed_until(&self, version: u64) {
         let known = self.known_catalog();
-        let changes = self.handed.lock().take_following(known.version);
+        let changes = self.handed.lock().take_following(known.version..version);
         if changes.is_empty() {
             return;
         }

@@ -118,9 +118,15 @@ impl EngineSession {
         prepared: &Arc<Prepared>,
         params: &[Datum],
     ) -> Option<(Arc<StatementPlan>, Env)> {
-        let catalog = Some(self.likely_catalog()).filter(|known| known.version > 0)?;
+        let mut catalog = Some(self.likely_catalog()).filter(|known| known.version > 0)?;
         let is_point = |planned: &StatementPlan| self.is_point(planned);
         let mut planned = self.cached_plan(prepared, &catalog, is_point)?;
+        let lags = !self.engine.handed.lock().is_empty();
+        if lags && !planned.ignores_temporary_objects(&catalog, &self.context) {
+            self.engine.apply_handed();
+            catalog = self.engine.known_catalog();
+            planned = self.cached_plan(prepared, &catalog, is_point)?;
+        }
         let context = Arc::make_mut(&mut self.context);
         context.transaction_time = context.statement_time;
         let env = self.guessed_env(catalog, prepared, params)?;

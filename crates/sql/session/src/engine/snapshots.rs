@@ -89,8 +89,11 @@ impl Engine {
         txn: &dyn Transaction,
         likely: &Arc<Catalog>,
     ) -> SqlResult<Arc<Catalog>> {
-        self.apply_handed();
-        let catalog = catalog::load_from(txn, &self.known_catalog(), likely).await?;
+        let known = |version| {
+            self.apply_handed_until(version);
+            self.known_catalog()
+        };
+        let catalog = catalog::load_from(txn, &known, likely).await?;
         self.learn(&catalog);
         Ok(catalog)
     }

@@ -229,6 +229,33 @@ async fn ordinary_statements_keep_their_catalog_for_many_changes_and_never_read_
 }
 
 #[tokio::test]
+async fn a_block_catches_up_without_reads_although_larger_and_later_changes_have_arrived() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (receiver, mut sender) = (Node::new(&cluster), Node::new(&cluster));
+    let (mut here, mut there) = with_tables(receiver.session(), sender.session()).await;
+    let mut change = async |name: &str, kib: usize| {
+        let comment = format!("COMMENT ON TABLE {name} IS '{}'", "a".repeat(kib << 10));
+        run(
+            &mut there,
+            &format!("BEGIN; CREATE TEMP TABLE {name} (); {comment}; COMMIT"),
+        )
+        .await;
+        receiver.hear(&sender.call().unwrap());
+    };
+    change("x", 100).await;
+    change("y", 200).await;
+    run(
+        &mut here,
+        "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM t WHERE id = 1",
+    )
+    .await;
+    change("z", 1).await;
+    let query = "SELECT FROM pg_class WHERE relname IN ('x', 'y', 'z')";
+    assert_eq!(requests(&cluster, send(&mut here, query)).await, 0);
+    assert_eq!(run(&mut here, query).await.len(), 2);
+}
+
+#[tokio::test]
 async fn a_drop_sees_the_dependencies_that_were_handed_over() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (receiver, mut sender) = (Node::new(&cluster), Node::new(&cluster));

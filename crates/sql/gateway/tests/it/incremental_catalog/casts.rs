@@ -231,18 +231,19 @@ async fn a_record_follows_the_type_of_a_field_that_it_selects() {
 async fn a_cast_is_refused_if_it_would_compete_with_one_that_a_definition_uses() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let session = &mut node(&cluster);
-    let ambiguous = format!("{IMPLICIT}; CREATE TABLE t (s text CHECK (abs(s) > 0))");
-    let taken_over = "CREATE TYPE e AS ENUM ('1'); CREATE CAST (e AS int) WITH INOUT AS IMPLICIT;
-        CREATE FUNCTION f(int, varchar) RETURNS bool IMMUTABLE RETURN true;
-        CREATE FUNCTION f(e, float8) RETURNS bool IMMUTABLE RETURN true;
-        CREATE TABLE t (x e, s text, CHECK (f(x, s)))";
-    let rival = "CREATE CAST (text AS float8) WITH INOUT AS IMPLICIT";
+    run(session, "CREATE TYPE e AS ENUM ('1')").await;
     for version in [23, 24] {
         cluster.relay.set_version(version);
-        for text in [&ambiguous, taken_over] {
-            let harmless = "CREATE CAST (text AS date) WITH INOUT AS IMPLICIT";
-            run(session, &format!("BEGIN; {text}; {harmless}; SAVEPOINT s")).await;
-            assert!(is_refused(session, rival).await, "{version}: {text}");
+        for from in ["text", "e"] {
+            let [used, harmless, rival] = ["int", "date", "float8"]
+                .map(|to| format!("CREATE CAST ({from} AS {to}) WITH INOUT AS IMPLICIT"));
+            let table = format!("CREATE TABLE t (a {from} CHECK (abs(a) > 0))");
+            run(
+                session,
+                &format!("BEGIN; {used}; {table}; {harmless}; SAVEPOINT s"),
+            )
+            .await;
+            assert!(is_refused(session, &rival).await, "{version}: {from}");
             run(
                 session,
                 &format!("ROLLBACK TO s; DROP TABLE t; {rival}; ROLLBACK"),

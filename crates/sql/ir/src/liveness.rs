@@ -148,7 +148,7 @@ impl State {
 }
 
 impl Liveness {
-    /// `wake` asks for a call of [`Self::renew`] within about a second, when a claim begins or ends.
+    /// `wake` asks for a call of [`Self::renew`] within a second, when a claim begins or ends.
     pub fn new(store: Arc<dyn Store>, clock: Clock, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             store,

@@ -169,7 +169,9 @@ impl Binder<'_> {
             let key = self.expr(written)?;
             let Some(ty) = [Oid::TEXT, Oid::INT4]
                 .into_iter()
-                .find(|ty| self.is_implicit(key.ty.oid, *ty))
+                .filter(|ty| self.is_implicit(key.ty.oid, *ty))
+                // A new cast must not change what stored definitions mean.
+                .min_by_key(|ty| self.needs_user_cast(key.ty.oid, *ty))
             else {
                 let message = format!("subscript type {} is not supported", self.type_name(key.ty.oid));
                 return Err(self

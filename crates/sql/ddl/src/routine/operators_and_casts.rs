@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::is_polymorphic;
+use meridian_sql_ir::catalog::conversions::may_turn_common_type;
 use meridian_sql_ir::catalog::operators_and_casts::{Cast, Notation, Operator};
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter, Support};
 use meridian_sql_ir::catalog::{Catalog, Object, PG_CATALOG, Routine};
@@ -298,7 +299,8 @@ impl Ddl<'_> {
             (_, true) => CastContext::Assignment,
             _ => CastContext::Explicit,
         };
-        let may_redefine = function.is_some() && self.binder().cast_context(from, to).is_some();
+        let may_redefine = function.is_some() && self.binder().cast_context(from, to).is_some()
+            || may_turn_common_type(from, to, context);
         let oid = self.oid().await?;
         let described = |is_tracked| {
             let cast = Cast {

@@ -61,6 +61,11 @@ pub fn needs_cast(from: Oid, to: Oid, context: CastContext) -> bool {
     cast::context(from, to).is_none_or(|needed| needed > context)
 }
 
+/// Whether a user's cast can turn round which of two array types is their common one.
+pub fn may_turn_common_type(from: Oid, to: Oid, context: CastContext) -> bool {
+    context == CastContext::Implicit && from.element().zip(to.element()).is_some()
+}
+
 /// Whether the record `new` has a conversion that takes a user's cast, and `old` lacks it.
 pub fn needs_further_cast(old: &Conversions, new: &Conversions) -> bool {
     let mut needed = new.iter().flatten().filter(|found| found.needs_cast);
@@ -78,10 +83,9 @@ pub(super) fn users_of(routine: &Routine) -> Vec<Term> {
     // A cast without a function does what the built-in conversion does.
     if cast.function.is_some() {
         terms.push(converts(from, to, false));
-        // An implicit cast can turn round which of two array types is their common one.
-        if cast.context == CastContext::Implicit && from.element().zip(to.element()).is_some() {
-            terms.push(converts(to, from, false));
-        }
+    }
+    if may_turn_common_type(from, to, cast.context) {
+        terms.push(converts(to, from, false));
     }
     terms.extend((!cast.is_tracked).then_some(Term::Group(Group::Unrecorded)));
     terms

@@ -163,8 +163,14 @@ async fn each_kind_of_definition_keeps_its_meaning() {
     let arrays = "BEGIN; CREATE TABLE a (n int[], m int8[] CHECK (cardinality(coalesce(n, m)) > 0));
         CREATE FUNCTION narrow(int8[]) RETURNS int[] RETURN ARRAY[1]";
     run(session, arrays).await;
-    let narrowing = "CREATE CAST (int8[] AS int[]) WITH FUNCTION narrow AS IMPLICIT";
-    assert!(is_refused(session, narrowing).await);
+    for way in ["FUNCTION narrow", "INOUT"] {
+        let narrowing = format!("SAVEPOINT s; CREATE CAST (int8[] AS int[]) WITH {way} AS IMPLICIT");
+        assert!(is_refused(session, &narrowing).await, "{way}");
+        run(session, "ROLLBACK TO s").await;
+    }
+    let position = "CREATE CAST (int AS text) WITH INOUT AS IMPLICIT; CREATE TABLE b AS SELECT NULL::jsonb j;
+        UPDATE b SET j[0] = '7'; SELECT FROM b WHERE j = '[7]'";
+    assert_eq!(run(session, position).await.len(), 1);
 }
 
 #[tokio::test]

@@ -205,7 +205,10 @@ impl<'a> Side<'a> {
 
     /// Whether the objects that this side has stored still have what they need after the other.
     fn survives(&self, other: &Side<'_>, mentioned: Mentioned<'_>, combines: bool) -> bool {
-        // Binding definitions is the expensive part, and new objects break nothing.
+        if !self.ignores_new_casts(other, mentioned) {
+            return false;
+        }
+        // Binding definitions is the expensive part, and other new objects break nothing.
         if other.changed.iter().all(|oid| self.base.object(*oid).is_none()) {
             return true;
         }
@@ -218,6 +221,28 @@ impl<'a> Side<'a> {
                     || combines && passes_domain_change(object, *oid, self.base, other.catalog)
             })
         })
+    }
+
+    /// Whether the definitions that this side has stored keep their meaning beside the other's new
+    /// casts, whose statements could not check them.
+    fn ignores_new_casts(&self, other: &Side<'_>, mentioned: Mentioned<'_>) -> bool {
+        let created = || {
+            other
+                .stored()
+                .filter(|(old, _)| old.is_none())
+                .map(|(_, new)| new)
+        };
+        if !created().any(|new| new.as_routine().is_some_and(|found| found.as_cast().is_some())) {
+            return true;
+        }
+        let mut both = Catalog::clone(self.catalog);
+        // The function of a cast may be new too.
+        for new in created().filter(|new| new.as_routine().is_some()) {
+            both.insert(new.clone());
+        }
+        let both = Arc::new(both);
+        self.redefined()
+            .all(|object| mentioned(self.catalog, object) == mentioned(&both, object))
     }
 
     /// Whether the other side has added an object to a group of which this one has changed all.

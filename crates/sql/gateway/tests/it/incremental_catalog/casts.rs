@@ -260,6 +260,32 @@ async fn a_cast_is_refused_if_it_would_compete_with_one_that_a_definition_uses()
 }
 
 #[tokio::test]
+async fn a_concurrent_cast_changes_no_new_definition() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let rival = "CREATE CAST (text AS float8) WITH INOUT AS IMPLICIT";
+    let ambiguous = "CREATE TABLE t (a text CHECK (abs(a) > 0))";
+    let converting = "CREATE TABLE t (a text CHECK (length(a)::text = '2'))";
+    let unrelated = "CREATE TABLE t (a text CHECK (a > '0'))";
+    for (cast, table) in [(rival, ambiguous), (REPLACING, converting), (rival, unrelated)] {
+        for (last, first) in [(cast, table), (table, cast)] {
+            cluster.clear().await;
+            let (here, there) = (&mut node(&cluster), &mut node(&cluster));
+            run(here, &format!("{IMPLICIT}; CREATE TABLE seen (n int)")).await;
+            run(here, "SET meridian.read_committed = on").await;
+            // A replay would repeat the query, and find another result.
+            run(here, &format!("BEGIN; {last}; TABLE seen")).await;
+            run(there, first).await;
+            run(there, "INSERT INTO seen VALUES (1)").await;
+            let committed = try_run(here, "COMMIT").await;
+            assert_eq!(committed.is_ok(), table == unrelated, "{last}: {committed:?}");
+            if first == table {
+                run(there, "INSERT INTO t VALUES ('12')").await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_merge_keeps_the_cast_of_a_side_that_knows_an_older_cluster_version() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (here, there) = (&mut node(&cluster), &mut node(&cluster));

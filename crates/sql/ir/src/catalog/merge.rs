@@ -11,6 +11,7 @@
 //! - both take one name or OID;
 //! - an object that one of them stores needs another, which the other has dropped or altered in a
 //!   way that matters to it;
+//! - one of them creates a cast that would change a definition which the other stores;
 //! - ours has changed all objects of a group, to which theirs adds one;
 //! - ours has created an object with outdated default privileges, as `lacks_defaults` decides;
 //! - one of them changes a partition, and the other the bounds or constraints above it;
